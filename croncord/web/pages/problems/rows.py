@@ -227,6 +227,8 @@ def _failure_headline(
 ) -> Headline:
     style, title = look(first.state), wording.failure_title(row.failures, names)
     line = first.message or wording.failure_line(first)
+    if first.node and len(row.failures) == 1:
+        line = f"{first.node}: {line}"
     return Headline(style.icon, "bad", style.word, title, path, line, bool(first.message))
 
 

@@ -36,6 +36,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.state.adoption_records import set_adoption
 from tests.support.state.problem_cluster import used_token
 from tests.support.web.page_client import check_html
+from tests.support.web.problem_list import heading, rows
 
 SHOP = Caller("user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),))
 VIEWER = Caller("user:val", "viewer", "")
@@ -140,7 +141,8 @@ async def test_every_reader_shows_the_problem(backend, page_client, kind):
     page = await page_client.text("/")
     check_html(page)
     assert "<title>(1) Overview" in page
-    assert not any(it in page for it in ("Healthy", "pill t-ok", "Nothing needs", PRIVATE))
+    assert (heading(page), len(rows(page))) == ("1 problem", 1)
+    assert not any(it in page for it in ("No problems", "croncord ", PRIVATE))
     assert KINDS[kind].check in {it.check for it in backend.services.cluster.health().problems}
     assert f'problems{{kind="{kind}",acknowledged="false"}} 1' in await page_client.text("/metrics")
     assert (await page_client.get(problem.path)).status in (200, 303)
@@ -152,8 +154,8 @@ async def test_every_reader_shows_the_problem(backend, page_client, kind):
     page = await page_client.text("/problems")
     check_html(page)
     assert ": ticket &lt;7&gt;" in page
-    assert "<title>Open problems" in page
-    assert "Healthy" not in await page_client.text("/")
+    assert "<title>Problems" in page
+    assert heading(await page_client.text("/")) != "No problems"
     await page_client.post("/problems/unacknowledge", form)
     assert await listed(backend) == [problem]
 

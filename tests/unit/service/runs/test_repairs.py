@@ -12,7 +12,6 @@ from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.state_client import has_caller_left
-from croncord.web.pages.attention import attention
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -117,16 +116,16 @@ async def test_retrying_a_run_that_a_rerun_repairs_starts_nothing(backend):
     assert not backend.state.open_runs
 
 
-async def test_the_overview_retries_a_step_from_its_killed_retry(backend):
+async def test_a_step_is_rerun_from_its_killed_rerun(backend):
     await backend.job("extract")
     await backend.job("load", **AFTER_EXTRACT)
     await backend.start("extract")
     await end(backend, "extract", "failed")
     await rerun_all(backend, "extract")
     killed = await end(backend, "extract", "killed")
-    groups = await backend.services.failures.groups(ADMIN, ops.FailuresQuery())
-    (row,) = await attention(backend.services, ADMIN, groups.items)
-    assert row.retry_from == killed.id
+    assert await rerun_all(backend, "extract") == [""]
+    (rerun,) = backend.state.open_runs.values()
+    assert (rerun.rerun_of, rerun.flow_id) == (killed.id, killed.flow_id)
 
 
 async def test_an_upstream_rerun_that_lists_nothing_hides_no_failed_item(backend):

@@ -1,4 +1,4 @@
-"""Failure groups on the overview and on `/failures`: reruns, acknowledgment and tags."""
+"""Failures on the overview and on `/failures`: reruns, acknowledgment and tags."""
 
 import asyncio
 import html
@@ -21,6 +21,7 @@ from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.state.snapshots import through_snapshot
 from tests.support.web.page_client import check_html
+from tests.support.web.problem_list import details, heading, link, rows
 from tests.unit.web.pages.test_overview_page import card
 
 pytestmark = pytest.mark.heavy
@@ -56,13 +57,16 @@ async def fail(backend, *names, error=ERROR, **fields):
         await finish(backend, [await backend.run(name, environment={"WHO": name})], error)
 
 
-async def form(page_client, action, path="/"):
+async def form(page_client, action, path="/", base="/failures"):
+    return form_in(await page_client.text(path), f"{base}/{action}")
+
+
+def form_in(page, action):
     """Return the arguments that submit the page's first form for this action."""
-    page = await page_client.text(path)
     check_html(page)
-    found = re.search(rf'action="/failures/{action}">(.*?)</form>', page, re.DOTALL)[1]
-    pairs = re.findall(r'name="(\w+)" value="([^"]*)"', found)
-    return f"/failures/{action}", [(name, html.unescape(value)) for name, value in pairs[1:]]
+    found = re.search(rf'action="{action}"[^>]*>(.*?)</form>', page, re.DOTALL)[1]
+    pairs = re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', found)
+    return action, [(name, html.unescape(value)) for name, value in pairs[1:]]
 
 
 async def groups(backend, caller=ADMIN, **query):
@@ -85,11 +89,15 @@ async def test_jobs_with_the_same_error_share_a_row(page_client):
     await fail(page_client.backend, "dump", error="disk full")
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert "3 jobs need attention" in page
-    assert re.search(
-        "dump: disk full .* 2 jobs: cannot connect to &lt;db&gt; .* Show 2 jobs mail WHO=… crm WHO=…",
-        card(page, "Needs attention"),
-    )
+    assert heading(page) == "2 problems"
+    assert rows(page) == [
+        f"crm and mail failed · since 12:00 {ERROR} Rerun 2 Acknowledge",
+        "dump failed · since 12:00 · WHO=… disk full Rerun Acknowledge",
+    ]
+    assert "<db>" not in page
+    assert rows(await details(page_client), "run") == [
+        f"{name} · WHO=… · 12:00 Rerun Acknowledge" for name in ("mail", "crm")
+    ]
 
 
 async def test_rerun_all_starts_each_failure_once_with_its_inputs(page_client):
@@ -100,13 +108,13 @@ async def test_rerun_all_starts_each_failure_once_with_its_inputs(page_client):
     await asyncio.gather(page_client.post(*submit), page_client.post(*submit))
     assert "A rerun is already queued or running." in await (await page_client.post(*submit)).text()
     assert [run.environment for run in active(backend)] == [{"WHO": "crm"}, {"WHO": "mail"}]
-    assert "Rerun in progress" in await page_client.text("/")
+    assert "rerun in progress" in await page_client.text("/")
     await finish(backend, active(backend), ERROR)
     assert "0 reruns created" in await (await page_client.post(*submit)).text()
     assert not active(backend)
     await page_client.post(*await form(page_client, "rerun"))
     await finish(backend, active(backend))
-    assert "Nothing needs attention" in await page_client.text("/")
+    assert heading(await page_client.text("/")) == "No problems"
 
 
 @pytest.mark.parametrize("level", [3, 4])
@@ -181,13 +189,14 @@ async def test_an_acknowledged_failure_stays_failing_and_can_be_restored(page_cl
     )
     await page_client.post(*await form(page_client, "acknowledge"))
     page = await page_client.text("/")
-    assert "<h1>1 job is still failing</h1>" in page
-    assert card(page, "Needs attention").endswith("attention 1 job acknowledged and still failing")
+    assert (heading(page), rows(page)) == ("No new problems", [])
+    assert "1 acknowledged: crm</summary>" in page
+    assert rows(page, "acknowledged")[0].endswith("Rerun Unacknowledge")
     assert (await backend.services.jobs.get(ADMIN, "crm")).state == "failed"
     assert len(failing_jobs(backend.replica.state, ADMIN, backend.clock.now())) == 1
     assert "Acknowledged by the-admin" in await page_client.text("/failures?acknowledged=true")
     await page_client.post(*await form(page_client, "unacknowledge", "/failures?acknowledged=true"))
-    assert "1 job needs attention" in await page_client.text("/")
+    assert heading(await page_client.text("/")) == "1 problem"
     assert [(it.by, it.action, it.subject) for it in audited] == [
         ("user:the-admin", "failure.acknowledge", "job:crm"),
         ("user:the-admin", "failure.unacknowledge", "job:crm"),
@@ -268,17 +277,17 @@ async def test_every_failure_is_reachable_and_its_record_is_read_once(page_clien
     backend = page_client.backend
     await fail(backend, *(f"job-{number}" for number in range(55)))
     (large,) = await groups(backend)
-    for number in range(12):
+    for number in range(17):
         await fail(backend, f"single-{number}", error=f"no table t{number}")
     await page_client.sign_in()
-    assert "All 13 causes" in await page_client.text("/")
+    assert link(await page_client.text("/"), "All 18 problems") == "/problems"
     runs, todo = set(), ["/failures", f"/failures?group={large.id}"]
     while todo:
         page = await page_client.text(todo.pop())
         check_html(page)
         runs.update(re.findall(r'href="/runs/(\w+)"', page))
         todo += map(html.unescape, re.findall(r'rel="next" href="([^"]+)"', page))
-    assert len(runs) == 67
+    assert len(runs) == 72
     with mock.patch.object(backend.run_history, "get") as get:
         await groups(backend)
     get.assert_not_called()
@@ -290,11 +299,11 @@ async def test_tags_narrow_every_part_of_the_overview(page_client):
     await fail(backend, "outside", tags=["sales"], schedule="@hourly")
     await backend.launch((await backend.run("outside")).id)
     await page_client.sign_in()
-    assert "2 failed" in card(await page_client.text("/"), "Last and next 12 hours")
+    assert "2 failed" in card(await page_client.text("/"), "Last 24 hours")
     page = await page_client.text("/?tag=sales&tag=eu")
     assert "outside" not in page
-    assert "1 job needs attention" in page
-    assert "1 failed" in card(page, "Last and next 12 hours")
+    assert rows(page)[0].startswith("crm failed")
+    assert "1 failed" in card(page, "Last 24 hours")
     assert 'href="/schedule?tag=sales&amp;tag=eu"' in page
     assert "No jobs tagged typo" in await page_client.text("/?tag=typo")
 

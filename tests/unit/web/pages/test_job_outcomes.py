@@ -7,17 +7,18 @@ import pytest
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
-from croncord.service.problems.summary import failing_jobs
+from croncord.service.problems.rows import ProblemRows
 from croncord.state.runs.results import ConcludeRuns, Conclusion
-from croncord.web.pages.attention import attention
 from croncord.web.pages.jobs import history
+from croncord.web.pages.problems.details import details_of
+from croncord.web.pages.problems.rows import Filters, RowViews
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.waiting import eventually
 from tests.support.web.page_client import check_html
-from tests.unit.web.pages.test_overview_page import card
+from tests.support.web.problem_list import details, heading, rows, text_of
+from tests.unit.web.pages.test_failure_pages import form
 
 NODES = tuple(f"n{number}" for number in range(1, 9))
 
@@ -86,7 +87,9 @@ async def test_the_pages_show_a_failure_on_one_node(page_client):
     await page_client.sign_in()
     overview = await page_client.text("/")
     check_html(overview)
-    assert f"Failed on 1 of 8 nodes · {failed.target}: exit 1" in card(overview, "Needs attention")
+    (row,) = rows(overview)
+    assert row.startswith("rollout failed on 1 of 8 nodes")
+    assert f"{failed.target}: Exit code 1" in row
     assert "Recovered" not in overview
     jobs = await page_client.text("/jobs")
     assert "Last 1 run: 1 failed" in jobs
@@ -159,23 +162,18 @@ async def test_a_request_waits_for_a_whole_workflow(api):
     assert (await asked)["outcome"] == "failed"
 
 
-async def test_the_overview_names_a_broken_workflow_and_retries_it_from_the_step(page_client):
+async def test_the_overview_names_a_broken_workflow_and_reruns_it_from_the_step(page_client):
     backend = page_client.backend
     first = await workflow(backend)
     await finish_workflow(backend, failing="orders")
-    (trouble,) = failing_jobs(backend.replica.state, ADMIN, backend.clock.now())
     await page_client.sign_in()
-    page = await page_client.text("/")
+    page = await details(page_client)
     check_html(page)
-    text = card(page, "Needs attention")
-    assert "Workflow start stopped here. Waiting: join, load." in text
-    assert "Retry from here" in text
-    assert "Run again" not in page
-    assert f'action="/runs/{trouble.run}/continue"' in page
-    await page_client.post(f"/runs/{trouble.run}/continue")
+    assert "Workflow start stopped at orders. Waiting: join, load." in text_of(page)
+    await page_client.post(*await form(page_client, "rerun"))
     await finish_workflow(backend)
     assert backend.services.flows.workflow(first).state == "succeeded"
-    assert "Nothing needs attention" in await page_client.text("/")
+    assert heading(await page_client.text("/")) == "No problems"
     jobs = (await backend.services.jobs.list(ADMIN, JobsQuery(state=("succeeded",)))).items
     assert [job.name for job in jobs] == ["join", "load", "orders", "start", "users"]
 
@@ -185,8 +183,9 @@ async def test_the_overview_does_not_name_the_steps_of_other_teams(backend):
     await finish_workflow(backend, failing="orders")
     grants = (Grant(role="operator", tags=("mine",)),)
     bob = Caller("user:bob", "operator", "", grants=grants)
-    groups = await backend.services.failures.groups(bob, FailuresQuery())
-    (shown,) = await attention(backend.services, bob, groups.items)
+    (row,) = (await backend.services.get(ProblemRows).of(bob)).open
+    views = RowViews(backend.services, bob, Filters())
+    shown = await details_of(backend.services, bob, views, row, row.failures)
     assert shown.workflow.name in ("orders", "users")
     assert shown.workflow.blocked == "join"
 
@@ -200,7 +199,7 @@ async def test_a_dropped_request_needs_attention_until_the_job_succeeds(page_cli
     await backend.do(ConcludeRuns(at=backend.clock.now(), term=term, conclusions=(skip,)))
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert "1 job needs attention" in page
-    assert "deploy Skipped" in card(page, "Needs attention")
+    assert heading(page) == "1 problem"
+    assert rows(page)[0].startswith("deploy was skipped")
     await backend.ran("deploy")
-    assert "Nothing needs attention" in await page_client.text("/")
+    assert heading(await page_client.text("/")) == "No problems"

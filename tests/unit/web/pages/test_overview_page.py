@@ -4,13 +4,13 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from croncord.features.notifications.operations import ChannelDefinition
-from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
 from croncord.state.notifications.timed_alerts import RaiseAlarms, UnusualRun
 from croncord.text.error_line import last_line
 from croncord.web.pages.overview import hour_marks
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.web.page_client import check_html, open_pages
+from tests.support.web.problem_list import heading, rows, text_of
 
 NOON = datetime(2026, 12, 17, 12, tzinfo=UTC)
 
@@ -27,12 +27,13 @@ async def test_a_job_that_failed_needs_attention_until_it_succeeds(page_client):
     await page_client.sign_in()
     page = await page_client.text("/")
     check_html(page)
-    assert "1 job needs attention" in page
-    assert "Failed exit 1" in card(page, "Needs attention")
+    assert heading(page) == "1 problem"
+    assert re.fullmatch("crm failed · since .* Exit code 1 Rerun Acknowledge", *rows(page))
+    assert "Recovered" not in page
     await page_client.backend.ran("crm")
     page = await page_client.text("/")
-    assert "Healthy" in page
-    assert "Recovered: crm (1 failed)" in card(page, "Needs attention")
+    assert (heading(page), rows(page)) == ("No problems", [])
+    assert "Recovered: crm (1 failed)" in card(page, "Last 24 hours")
 
 
 async def test_what_runs_longer_than_usual_is_marked():
@@ -45,15 +46,14 @@ async def test_what_runs_longer_than_usual_is_marked():
         await backend.launch(run.id)
         async with open_pages(backend) as page_client:
             await page_client.sign_in()
-            assert "slow" not in card(await page_client.text("/"), "Running now")
+            assert "Slow" not in card(await page_client.text("/"), "Running")
             await backend.clock.advance(90)
             words = "went on for over 90 s; 10 of the last 12 took 1 s"
             found = UnusualRun(run_id=run.id, text=words)
             at, term = backend.clock.now(), backend.replica.state.term
             await backend.do(RaiseAlarms(at=at, by="node:n1", term=term, unusual=(found,)))
-            shown = card(await page_client.text("/"), "Running now")
-            assert words in shown
-            assert "slow 1 min 30 s" in shown
+            shown = card(await page_client.text("/"), "Running")
+            assert f"etl 1 min 30 s on n1 Slow: {words}" in shown
             assert f"unusual: {words}" in await page_client.text("/runs")
             assert "typically 0 ms" in await page_client.text(f"/runs/{run.id}")
         await backend.close()
@@ -65,8 +65,8 @@ async def test_jobs_that_start_all_the_time_share_a_line(page_client):
         await page_client.backend.job(f"check-{number}", schedule="*/5 * * * *")
     await page_client.backend.job("distant", schedule="@at 2099-01-01T03:00:00Z")
     await page_client.sign_in()
-    coming = card(await page_client.text("/"), "Upcoming runs")
-    assert "check-0 , check-1 , check-2 and 2 more Every 5 minutes" in coming
+    coming = card(await page_client.text("/"), "Next")
+    assert "check-0 and 4 more · Every 5 minutes" in coming
     assert coming.index("check-0") < coming.index("distant")
 
 
@@ -75,7 +75,7 @@ async def test_upcoming_runs_name_each_time_zone_but_the_viewers(page_client):
     await page_client.backend.job("local", schedule="30 2 * * *", timezone="Europe/Berlin")
     await page_client.sign_in()
     answer = await page_client.get("/", cookies={"croncord_zone": "Europe%2FBerlin"})
-    coming = card(await answer.text(), "Upcoming runs")
+    coming = card(await answer.text(), "Next")
     assert "utc At 02:30 every day, UTC" in coming
     assert "Berlin" not in coming
 
@@ -91,7 +91,7 @@ async def test_the_first_steps_are_checked_off_automatically_and_lead_to_a_first
     await page_client.backend.launch(run)
     await page_client.backend.finish(run)
     page = await page_client.text("/")
-    assert "View the runs" in page
+    assert "Try an example" not in page
     assert "Getting started" in page
     channel = {"kind": "email", "to": ["ops@example.com"]}
     await page_client.backend.notification_service.put_channel(
@@ -105,14 +105,13 @@ async def test_the_first_steps_are_checked_off_automatically_and_lead_to_a_first
     assert "Getting started" not in await page_client.text("/")
 
 
-def test_the_half_hour_of_now_has_what_ended_and_what_is_still_planned():
-    since = "2026-12-17T12:00:00.000Z"
-    steps = [TimelineStep(at=since, states={"failed": 2})]
-    past = PastAnswer(since=since, step_minutes=30, steps=steps, is_partial=False)
-    ahead = AheadAnswer(since=since, minutes=[1] * 120, often=0, collisions=[])
-    (_, now), (_, later) = half_hours(past, ahead, NOON + timedelta(minutes=19, seconds=30))
-    assert now == {"failed": 2, "planned": 10}
-    assert later == {"planned": 30}
+async def test_a_new_installation_says_what_to_do_first(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/")
+    assert heading(page) == "No jobs yet"
+    assert card(page, "Getting started").startswith(">Getting started Schedule a script")
+    shown = text_of(page.partition("<main")[2].partition("</main>")[0])
+    assert not re.search("leader|tolera|Running|Last 24 hours", shown)
 
 
 def test_the_axis_has_every_third_hour_of_the_viewers_clock():
@@ -145,8 +144,8 @@ async def test_a_user_who_may_start_a_failed_job_is_offered_a_rerun(backend, rea
     async with open_pages(backend) as page_client:
         answer = await page_client.get("/", headers={"Authorization": f"Bearer {made.token}"})
         page = await answer.text()
-        assert "Needs attention" in page
-        assert ("Run again" in page) == may
+        (row,) = rows(page)
+        assert ("Rerun" in row) == ("Acknowledge" in row) == may
 
 
 async def test_failures_come_before_the_checklist_and_the_totals(page_client):
@@ -154,7 +153,7 @@ async def test_failures_come_before_the_checklist_and_the_totals(page_client):
     await page_client.backend.ran(state="failed")
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert page.index("Needs attention") < page.index("Getting started") < page.index("Next run")
+    assert page.index("backup failed") < page.index("Getting started") < page.index("Last 24 hours")
 
 
 async def end_next_member(backend, state):
@@ -165,7 +164,7 @@ async def end_next_member(backend, state):
 
 
 @pytest.mark.parametrize(
-    ("level", "expected"), [(4, "Failures in run groups: crm (1 failed)"), (5, "For item a")]
+    ("level", "expected"), [(4, "Failures in run groups: crm (1 failed)"), (5, "· item a")]
 )
 async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(
     page_client, level, expected
@@ -178,9 +177,9 @@ async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered
     await page_client.sign_in()
     for state in ("failed", "succeeded"):
         await end_next_member(page_client.backend, state)
-        text = card(await page_client.text("/"), "Needs attention")
+        text = text_of(await page_client.text("/"))
         assert expected in text
-        assert "Rerun in progress" not in text
+        assert "rerun in progress" not in text
         assert "recovered" not in text.lower()
 
 
@@ -190,6 +189,6 @@ async def test_a_stopped_rollout_is_continued_as_a_whole(page_client):
     canary = await end_next_member(page_client.backend, "failed")
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert "crm Failed in 1 run, and 1 more not done · exit 1" in card(page, "Needs attention")
+    assert re.match("crm failed in 1 run, and 1 more not done · .* Exit code 1 Rerun", *rows(page))
     assert "run groups continue as a whole" in page
-    assert f'class="cause" href="/runs/{canary}"' in page
+    assert f'href="/runs/{canary}">Show run<' in page
