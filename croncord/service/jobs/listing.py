@@ -1,7 +1,7 @@
 """The job list: its filters and pages."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Final, NamedTuple
@@ -17,12 +17,13 @@ from croncord.operations.jobs import JobAnswer
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.filters import values_of
+from croncord.service.jobs.attention import AttentionOrder, JobsByKind, replaced_states
 from croncord.service.jobs.kept_views import KeptViews
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
 from croncord.service.jobs.views import count_states, job_state
 from croncord.service.lookup import job_ids_with_tags, jobs_of
-from croncord.service.paging import page, page_in_order
+from croncord.service.paging import Key, Position, page, page_in_order
 from croncord.service.plans.managed_views import job_ids_of_sources
 from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.service.state_client import StateClient
@@ -74,6 +75,17 @@ def has_words(spec: JobSpec, words: Sequence[str]) -> bool:
     return all(word in text for word in words)
 
 
+class _Order(NamedTuple):
+    key: Callable[[Job], Key]
+    follow: Callable[[frozenset[str] | None, Position | None], Iterator[Entry]]
+    """Yields these jobs, or all for None, from an index, after a position."""
+
+
+class _Counts(NamedTuple):
+    states: Counter[str]
+    problems: Mapping[str, int]
+
+
 class JobListing:
     """Serves a page from an index of the state where it can, and otherwise scans the jobs."""
 
@@ -83,6 +95,21 @@ class JobListing:
         self._open_ticks = open_ticks
 
     async def page(self, caller: Caller, query: ops.JobsQuery) -> ops.JobPage:
+        return await self._page(caller, query, shows_problems=False, attention_first=False)
+
+    async def page_for_people(
+        self, caller: Caller, query: ops.JobsQuery, *, attention_first: bool = False
+    ) -> ops.JobPage:
+        """Like `page`, but a problem replaces a harmless state, in `states` and for the filter.
+
+        For example, a late job that has never run counts as `late` and not as `waiting`.
+        `attention_first` changes the order `name`.
+        """
+        return await self._page(caller, query, shows_problems=True, attention_first=attention_first)
+
+    async def _page(
+        self, caller: Caller, query: ops.JobsQuery, *, shows_problems: bool, attention_first: bool
+    ) -> ops.JobPage:
         caller.require("viewer")
         _check_choices(query)
         sort, cursor, wanted_states = query.sort, query.cursor, values_of(query.state)
@@ -93,27 +120,46 @@ class JobListing:
         job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
         if sources := values_of(query.source):
             job_ids = job_ids_of_sources(state, sources, job_ids)
+        replaced = replaced_states(state, by_kind) if shows_problems else {}
+        order = self._order(state, sort, by_kind, attention_first=attention_first)
 
-        is_order_indexed = is_kept(state, key, job_ids)
-        if is_order_indexed and wanted.is_empty and not wanted_states:
-            paging = partial(page_in_order, partial(follow, state, sort, job_ids), cursor=cursor)
+        if is_kept(state, key, job_ids) and wanted.is_empty and not wanted_states:
+            paging = partial(page_in_order, partial(order.follow, job_ids), cursor=cursor)
             total = len(state.jobs if job_ids is None else job_ids)
-            by_state = count_states(state, job_ids)
-            for kind, ids in by_kind.items():
-                by_state[kind] = len(ids if job_ids is None else ids & job_ids)
+            counts = _count(state, job_ids, by_kind, replaced)
         else:
-            entries, by_state = await self._search(state, job_ids, wanted, wanted_states, key)
+            entries, counts = await self._search(
+                state,
+                job_ids,
+                wanted,
+                wanted_states,
+                key=order.key,
+                by_kind=by_kind,
+                replaced=replaced,
+            )
             paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
             total = len(entries)
 
         shown, next_cursor = paging(limit=query.limit)
         if query.scripts and (fitting := _within_script_limit(shown)) < len(shown):
             shown, next_cursor = paging(limit=fitting)
-        items = await self._views.listed(state, caller, shown, scripts=query.scripts)
-        # `by_state` also counts the kinds of problems, which the answer lists separately.
-        problems = {kind: count for kind in by_kind if (count := by_state.pop(kind, 0))}
         return ops.JobPage(
-            items=items, next_cursor=next_cursor, total=total, states=by_state, problems=problems
+            items=await self._views.listed(state, caller, shown, scripts=query.scripts),
+            next_cursor=next_cursor,
+            total=total,
+            states=dict(+counts.states),
+            problems={kind: count for kind, count in counts.problems.items() if count},
+        )
+
+    def _order(
+        self, state: ClusterState, sort: str, by_kind: JobsByKind, *, attention_first: bool
+    ) -> _Order:
+        if attention_first and sort == "name":
+            attention = AttentionOrder(state, by_kind, self._state_client.now())
+            return _Order(attention.key, attention.follow)
+        key = sort.removeprefix("-")
+        return _Order(
+            lambda job: sort_key(job, key, state, self._open_ticks), partial(follow, state, sort)
         )
 
     async def selected(
@@ -132,25 +178,43 @@ class JobListing:
         job_ids: frozenset[str] | None,
         wanted: JobFilter,
         wanted_states: Collection[str],
-        sort: str,
-    ) -> tuple[Sequence[Entry], dict[str, int]]:
-        """Return the jobs that match, and how many match `wanted` by state and kind of problem."""
+        *,
+        key: Callable[[Job], Key],
+        by_kind: JobsByKind,
+        replaced: Mapping[str, str],
+    ) -> tuple[Sequence[Entry], _Counts]:
+        """Return the jobs that match, and the counts of those that match `wanted`."""
         jobs = jobs_of(state, job_ids)
         entries: list[Entry] = []
-        by_state: Counter[str] = Counter()
+        states: list[str] = []
+        matching: set[str] = set()
+        with_wanted_problem = set[str]().union(*(by_kind.get(it, ()) for it in wanted_states))
         for start in range(0, len(jobs), _BATCH):
             for job in wanted.matching(state, jobs[start : start + _BATCH]):
-                its_state = job_state(state, job)
-                by_state[its_state] += 1
-                is_wanted = not wanted_states or its_state in wanted_states
-                for it in self._state_client.problem_index.of_job(job.id):
-                    if it.kind in JOB_STATE_KINDS:
-                        by_state[it.kind] += 1
-                        is_wanted |= it.kind in wanted_states
-                if is_wanted:
-                    entries.append((sort_key(job, sort, state, self._open_ticks), job.id, job))
+                its_state = replaced[job.id] if job.id in replaced else job_state(state, job)
+                states.append(its_state)
+                matching.add(job.id)
+                if not wanted_states or its_state in wanted_states or job.id in with_wanted_problem:
+                    entries.append((key(job), job.id, job))
             await checkpoint()
-        return entries, dict(by_state)
+        by_problem = {kind: len(ids & matching) for kind, ids in by_kind.items()}
+        return entries, _Counts(Counter(states), by_problem)
+
+
+def _count(
+    state: ClusterState,
+    job_ids: frozenset[str] | None,
+    by_kind: JobsByKind,
+    replaced: Mapping[str, str],
+) -> _Counts:
+    """Count these jobs, or all jobs for None, from the indexes."""
+    by_state = Counter(count_states(state, job_ids))
+    for job_id, kind in replaced.items():
+        if job_ids is None or job_id in job_ids:
+            by_state[job_state(state, state.jobs[job_id])] -= 1
+            by_state[kind] += 1
+    by_problem = {it: len(ids if job_ids is None else ids & job_ids) for it, ids in by_kind.items()}
+    return _Counts(by_state, by_problem)
 
 
 def _check_choices(query: ops.JobsQuery) -> None:

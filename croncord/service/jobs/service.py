@@ -75,6 +75,7 @@ class JobService:
         self.checks = JobCheck(state_client, scripts, state_client.node_reports, patterns)
         listing = JobListing(state_client, self._views, self._open_ticks)
         self.list = listing.page
+        self.list_for_people = listing.page_for_people
         self.selected = listing.selected
         self.run = manual_runs.start
 
