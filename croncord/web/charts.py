@@ -110,11 +110,10 @@ def strip(rows: Sequence[Row], *, cells: int = 30) -> Markup:
 @lru_cache(maxsize=4096)
 def _draw_strip(shown: tuple[str, ...], cells: int) -> Markup:
     """Draw a strip of states. Cached, because most jobs have identical strips."""
-    start = cells - len(shown)
     width = cells * STEP - GAP
     paths: dict[str, list[str]] = {}
     good: list[str] = []
-    place = start
+    place = cells - len(shown)
     for state, same in groupby(shown):
         length = sum(1 for _ in same)
         if state == "succeeded":
@@ -124,9 +123,7 @@ def _draw_strip(shown: tuple[str, ...], cells: int) -> Markup:
             path = paths.setdefault(state, [])
             path += [shape((place + index) * STEP) for index in range(length)]
         place += length
-    empty = start * STEP - GAP
-    body = [Markup('<path class="sx" d="M0 19h{0}v1h-{0}z"/>').format(empty)] if start else []
-    body += [Markup('<path class="sd" d="{}"/>').format("".join(good))] if good else []
+    body = [Markup('<path class="sd" d="{}"/>').format("".join(good))] if good else []
     body += [
         Markup('<path class="s-{} t-{}{}" d="{}"/>').format(
             state,

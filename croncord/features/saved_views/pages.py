@@ -1,4 +1,4 @@
-"""Saved views: named filters shown above a list, and the page that manages them."""
+"""Saved views: named filters in a menu above a list, and the page that manages them."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -23,13 +23,16 @@ _PARAMETERS: Mapping[Listing, tuple[str, ...]] = MappingProxyType(
 )
 
 
-async def saved_view_links(frame: Frame, request: web.Request, listing: Listing) -> Part:
+async def saved_view_links(frame: Frame, request: web.Request, listing: Listing) -> Part | None:
     """Link to the caller's views of a list, and offer to save the current filter if it is new."""
     current = _view_query(listing, request.query.items())
     views = await _views(frame, request, listing)
+    if not views and not current:
+        return None
     is_new = bool(current) and all(view.query != current for view in views)
     return "saved_view_links.html", {
-        "saved": [(it.name, view_path(listing, it.query), it.query == current) for it in views],
+        "saved": [(it.name, view_path(listing, it.query)) for it in views],
+        "current": next((it.name for it in views if it.query == current), ""),
         "save": address("/views", {}, listing=listing, query=current) if is_new else "",
         "manage": address("/views", {}, listing=listing),
     }

@@ -14,13 +14,13 @@ from croncord.web.pages.cluster import ClusterPage
 from croncord.web.pages.failures import FailurePages
 from croncord.web.pages.find import FindPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
+from croncord.web.pages.job_list.page import JobList
 from croncord.web.pages.jobs.bulk import BulkPages
 from croncord.web.pages.jobs.bulk_edit import BulkEditPages
 from croncord.web.pages.jobs.day import DayPage
 from croncord.web.pages.jobs.detail import JobPage
 from croncord.web.pages.jobs.edit import JobEditor
 from croncord.web.pages.jobs.export import ExportPages
-from croncord.web.pages.jobs.listing import JobList
 from croncord.web.pages.jobs.quiet import QuietPages
 from croncord.web.pages.jobs.versions import VersionPage
 from croncord.web.pages.jobs.why import WhyPage

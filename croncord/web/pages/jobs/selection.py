@@ -52,7 +52,7 @@ class Selection(NamedTuple):
         confirmed = self.confirmed_ids
         query = replace(self.search.query(limit=LIMIT_MAX), scripts=scripts)
         while True:
-            page = await service.list(caller, query)
+            page = await service.list_for_people(caller, query)
             found += (it for it in page.items if confirmed is None or it.id in confirmed)
             if not page.next_cursor or (limit is not None and len(found) >= limit):
                 return found[:limit], page.total
