@@ -1,10 +1,10 @@
 """The schedule page: a timeline with one row per job."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple, get_args
+from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 from markupsafe import Markup
@@ -42,6 +42,9 @@ _SPANS: Final = MappingProxyType(
         "week": Span("Week", 168, 48, 24),
     }
 )
+_ORDERS: Final[Mapping[Sort, str]] = MappingProxyType(
+    {"next_run": "By next run", "last_run": "By last run", "name": "By name"}
+)
 
 
 class SchedulePage:
@@ -58,6 +61,8 @@ class SchedulePage:
         context = {
             "filters": filters,
             "spans": _SPANS,
+            "orders": _ORDERS,
+            "sort": _sort_of(request),
             "tag_bar": await tag_bar(self._frame, request),
             "problem": "",
             "live_jobs": (),  # too costly to redraw for each run; the periodic refresh is enough
@@ -89,7 +94,7 @@ class SchedulePage:
             since=start,
             hours=span.hours,
             due=due,
-            sort=next((it for it in get_args(Sort) if it == query.get("sort")), "next_run"),
+            sort=_sort_of(request),
             cursor=query.get("cursor", ""),
         )
         page = await services.get(JobTimelineService).rows(auth.caller(request), wanted)
@@ -133,6 +138,10 @@ class SchedulePage:
             )
             async for row in paced(rows)
         ]
+
+
+def _sort_of(request: web.Request) -> Sort:
+    return next((it for it in _ORDERS if it == request.query.get("sort")), "next_run")
 
 
 def _url_time(at: datetime) -> str:
