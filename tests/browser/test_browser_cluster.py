@@ -1,6 +1,7 @@
 """Three real nodes and a browser while the leader dies, and then the majority."""
 
 import asyncio
+import re
 
 import pytest
 
@@ -22,13 +23,14 @@ async def test_a_form_outlives_the_leader_and_the_quorum(browser, tmp_path):
             watched.expect_status(503)
             page = watched.page
             await watched.sign_in(token=TOKEN)
-            await watched.go("/nodes")
-            await expect(page.locator(".pill")).to_contain_text(f"leader {leader.name}")
-            await expect(page.locator(f"#node-{leader.name}")).to_contain_text("leader")
+            await watched.go("/cluster")
+            leading = page.locator("tr:has(.leader) .name")
+            await expect(leading).to_have_text(leader.name)
 
             leader.kill()
-            await expect(page.locator(".pill")).not_to_contain_text(f"leader {leader.name}")
-            await expect(page.locator(".pill")).to_contain_text("· leader")
+            await expect(leading).to_have_text(re.compile(f"{here.name}|{other.name}"))
+            await expect(page.locator("#quorum")).to_contain_text("cannot tolerate a node failure")
+            await watched.go("/nodes")
             row = page.locator(f"#node-{leader.name}")
             await expect(row).to_contain_text("Down")
 
@@ -71,7 +73,7 @@ async def test_a_drill_transfers_leadership_and_accounts_for_every_scheduled_run
             rows = page.locator("tbody tr")
             await expect(rows.nth(3)).to_be_visible()
             await expect(rows.first).not_to_contain_text(f"node {leader.name},")
-            await expect(page.locator(".tile").nth(3)).to_contain_text(
+            await expect(page.locator(".finding")).to_contain_text(
                 "0 duplicated, 0 jobs behind schedule"
             )
 
@@ -104,10 +106,10 @@ async def test_a_frozen_leader_is_replaced_and_returns_and_every_scheduled_time_
             )
             row = page.locator(f"#node-{leader.name}")
             await watched.go("/nodes")
-            await expect(row).to_contain_text("Up")
+            await expect(row.get_by_role("img", name="Up")).to_be_visible()
             await page.go_back()
             await expect(page.locator("tbody tr").nth(3)).to_be_visible()
-            await expect(page.locator(".tile").nth(3)).to_contain_text(
+            await expect(page.locator(".finding")).to_contain_text(
                 "0 duplicated, 0 jobs behind schedule"
             )
             assert "for 10 s in a failover drill requested by" in leader.log.read_text()

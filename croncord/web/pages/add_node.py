@@ -9,14 +9,16 @@ from aiohttp import web
 from croncord.domain.feature_level import Rule
 from croncord.domain.fields import read_fields
 from croncord.errors import Conflict, FieldError, Invalid
+from croncord.operations import ReadInput
 from croncord.operations.join_tokens import USES_MAX, JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import VOTERS_WANTED
+from croncord.service import Caller
 from croncord.text.parsing import pairs_text, parse_pairs
 from croncord.web import auth
 from croncord.web.charts import Quorum
 from croncord.web.format import count
 from croncord.web.forms import Form, form_of
-from croncord.web.pages.cluster import cluster_context
+from croncord.web.pages.cluster import quorum_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, text_of
 
@@ -36,7 +38,7 @@ class AddNodePage:
         caller = auth.caller(request)
         if not caller.may("admin"):
             return see_other("/cluster")
-        voters = (await cluster_context(self._frame, caller))["quorum"].voters
+        voters = await self._voters(caller)
         context = {
             "form": form,
             "role": form.post.get("role", "auto" if voters < 3 else "worker"),
@@ -49,7 +51,7 @@ class AddNodePage:
         """Create a join token and show the join commands, once only."""
         caller, post, services = auth.caller(request), await form_of(request), self._frame.services
         caller.require("admin")
-        voters = (await cluster_context(self._frame, caller))["quorum"].voters
+        voters = await self._voters(caller)
         own_labels: dict[str, str] = {}
         try:
             wanted = _token_from(post)
@@ -67,6 +69,9 @@ class AddNodePage:
             "voting": voting_text(voters, token.uses) if token.role == "auto" else "",
         }
         return await self._frame.page(request, "join_command.html", context)
+
+    async def _voters(self, caller: Caller) -> int:
+        return quorum_of(await self._frame.services.cluster.show(caller, ReadInput())).voters
 
 
 def voting_text(voters: int, added: int) -> str:

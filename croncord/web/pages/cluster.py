@@ -1,45 +1,75 @@
-"""The cluster page: quorum, feature level and cluster pause."""
+"""The cluster page: quorum, checks, feature level and cluster pause."""
 
-from typing import Any
+from collections import defaultdict
+from typing import Final, NamedTuple
 
 from aiohttp import web
 
+from croncord.domain.health import HealthCheck
+from croncord.errors import Conflict, Invalid
 from croncord.operations import Input, ReadInput
-from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause
-from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
-from croncord.service.auth.rbac import Caller
+from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause, ClusterView
+from croncord.operations.health_checks import CLOCK_WARNING_MS, has_leader, voters_in
+from croncord.schedule import zone_info
 from croncord.service.autonomous.nodes import with_unconfirmed
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
-from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.charts import Quorum
+from croncord.web.format import day_in_sentence
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.quiet import read_quiet
 from croncord.web.pages.paging import shown, sliced
 
-
-async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
-    """Return the template context shared by the cluster page and the nodes page."""
-    cluster = await frame.services.cluster.show(caller, ReadInput())
-    nodes, now = cluster.nodes, frame.services.clock.now()
-    voters = voters_in(cluster.nodes)
-    answering = sum(1 for node in voters if node.state != "down")
-    return {
-        "pause_effect": PAUSE_EFFECT,
-        "cluster": cluster,
-        "nodes": nodes,
-        "voters": voters,
-        "quorum": Quorum(len(voters) or 1, answering),
-        "versions": sorted({node.version for node in nodes if node.version}),
-        "applied_most": max((n.applied_index or 0 for n in nodes), default=0),
-        "clock_warning_ms": CLOCK_WARNING_MS,
-        "expiring": {
-            report.vitals.name: iso_utc(min(due))
-            for report in frame.services.state_client.node_reports()
-            if (due := [it.ends_at for it in report.vitals.expiries if it.is_due(now)])
-        },
+_CHECKS: Final = frozenset(
+    {
+        "quorum",
+        "nodes",
+        "clocks",
+        "versions",
+        "time zones",
+        "disks",
+        "copies of the state",
+        "ticks",
+        "delay",
     }
+)
+"""Shown besides the nodes' own checks. The others are about jobs, which the overview covers."""
+
+
+class Safety(NamedTuple):
+    """The answer at the top of the page."""
+
+    title: str
+    icon: str
+    tone: str
+
+
+def quorum_of(cluster: ClusterView) -> Quorum:
+    voters = voters_in(cluster.nodes)
+    return Quorum(len(voters) or 1, sum(node.state != "down" for node in voters))
+
+
+def _safety(cluster: ClusterView, *, has_warnings: bool) -> Safety:
+    quorum = quorum_of(cluster)
+    if not has_leader(cluster):
+        return Safety("The cluster has no leader", "failed", "bad")
+    if quorum.voters > 1 and quorum.spare <= 0:
+        return Safety("The cluster cannot tolerate a node failure", "warning", "warn")
+    if has_warnings:
+        return Safety("The cluster works, but needs attention", "warning", "warn")
+    if quorum.voters == 1:
+        return Safety("The cluster works, without failover", "info", "mute")
+    return Safety("The cluster is safe", "succeeded", "ok")
+
+
+def _failing(checks: list[HealthCheck]) -> list[list[HealthCheck]]:
+    """Group the results that did not pass by check and verdict, worst first."""
+    groups = defaultdict(list)
+    for it in sorted(checks, key=lambda it: it.verdict != "bad"):
+        if it.verdict != "ok":
+            groups[it.check, it.verdict].append(it)
+    return list(groups.values())
 
 
 class ClusterPage:
@@ -51,6 +81,7 @@ class ClusterPage:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/cluster", self.cluster),
+            web.get("/cluster/pause", self.show_pause),
             web.post("/cluster/pause", self.pause),
             web.post("/cluster/resume", self.resume),
             web.post("/cluster/hold-level", self.hold_level),
@@ -58,23 +89,60 @@ class ClusterPage:
         ]
 
     async def cluster(self, request: web.Request) -> web.Response:
-        context = await cluster_context(self._frame, auth.caller(request))
-        page = sliced(context["nodes"], request.query)
-        context |= {
-            "backup_at": max((it.backup_at or "" for it in context["nodes"]), default=""),
-            "backup_alert": CLUSTER_ALERTS.of(self._frame.services.state_client.state).get(
-                "backup"
-            ),
+        caller, services = auth.caller(request), self._frame.services
+        cluster = await services.cluster.show(caller, ReadInput())
+        names = _CHECKS.union(it.check for node in cluster.nodes for it in node.checks)
+        checks = [it for it in cluster.health.checks if it.check in names]
+        failing = _failing(checks)
+        is_backup_failing = caller.may("admin") and bool(
+            CLUSTER_ALERTS.of(services.state_client.state).get("backup")
+        )
+        members_first = sorted(cluster.nodes, key=lambda it: it.role == "worker")
+        page = sliced(members_first, request.query)
+        context = {
+            "cluster": cluster,
+            "quorum": quorum_of(cluster),
+            "safety": _safety(cluster, has_warnings=bool(failing) or is_backup_failing),
+            "failing": failing,
+            "passing": [it for it in checks if it.verdict == "ok"],
+            "clock_warning_ms": CLOCK_WARNING_MS,
+            "backup_at": max((it.backup_at or "" for it in cluster.nodes), default=""),
+            "is_backup_failing": is_backup_failing,
             "nodes": page["items"],
             "pages": shown("/cluster", request.query, page),
         }
         return await self._frame.page(request, "cluster.html", context)
 
+    async def show_pause(
+        self, request: web.Request, error: Invalid | Conflict | None = None
+    ) -> web.Response:
+        auth.caller(request).require("admin")
+        invalid = error.errors if isinstance(error, Invalid) else ()
+        context = {
+            "pause_effect": PAUSE_EFFECT,
+            "entered": {"lasts": "custom", **await form_of(request)} if error else {},
+            "field_errors": {it.field: it.message for it in invalid},
+            "error": error,
+        }
+        status = error.status if error else 200
+        return await self._frame.page(request, "cluster_pause.html", context, status=status)
+
     async def pause(self, request: web.Request) -> web.Response:
-        caller, body = auth.caller(request), read_quiet(await form_of(request))
-        await self._frame.services.cluster.pause(caller, ClusterPause(body=body))
-        note, client = f"Cluster paused. {PAUSE_EFFECT}", self._frame.services.state_client
-        return see_other("/cluster", await with_unconfirmed(note, client, caller))
+        caller, services = auth.caller(request), self._frame.services
+        try:
+            body = read_quiet(await form_of(request))
+            paused = await services.cluster.pause(caller, ClusterPause(body=body))
+        except (Invalid, Conflict) as error:
+            return await self.show_pause(request, error)
+        zone = self._frame.choices(request).zone
+        today = services.clock.now().astimezone(zone_info(zone)).date()
+        end = (
+            day_in_sentence(paused.paused_until, zone, today)
+            if paused.paused_until
+            else "you resume it"
+        )
+        note = f"Paused the cluster until {end}."
+        return see_other("/cluster", await with_unconfirmed(note, services.state_client, caller))
 
     async def hold_level(self, request: web.Request) -> web.Response:
         await self._frame.services.level.hold(auth.caller(request), Input())

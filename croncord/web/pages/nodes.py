@@ -1,6 +1,6 @@
 """The nodes page: search, filters, grouping, and actions on one or many nodes."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, get_args
 from urllib.parse import quote
@@ -11,7 +11,15 @@ from multidict import MultiDict
 
 from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
-from croncord.operations import STOP_THE_HOST, Input
+from croncord.operations import STOP_THE_HOST, Input, ReadInput
+from croncord.operations.health_checks import (
+    CLOCK_LIMIT_MS,
+    CLOCK_WARNING_MS,
+    LAG_ENTRIES,
+    LAG_WARNING_SECONDS,
+    is_expected,
+    voters_in,
+)
 from croncord.operations.join_tokens import JoinTokenRef, JoinTokenView
 from croncord.operations.nodes import (
     AcceptedLabels,
@@ -31,15 +39,18 @@ from croncord.service.cluster.node_secrets import NodeSecretsService
 from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.service.filters import values_of
 from croncord.text.parsing import pairs_text, parse_pairs
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
-from croncord.web.format import count
+from croncord.web.charts import Quorum
+from croncord.web.format import count, duration
 from croncord.web.forms import form_of
-from croncord.web.pages.cluster import cluster_context
+from croncord.web.pages.cluster import quorum_of
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.paging import NODES_SIZE, shown, sliced
 from croncord.web.query import Pairs, address, local_path
 
-_RUNNING_SHOWN = 30
+_RUNNING_NAMED: Final = 30
+"""The rows name the jobs of at most this many runs, and count the others."""
 _FILTER_FROM: Final = 12
 """The filter form is shown only with more nodes than this."""
 _LABEL: Final = "label:"
@@ -53,6 +64,17 @@ class Group(NamedTuple):
     """URL of the group's node list, or empty if no filter selects exactly these nodes."""
     states: Counter[str]
     runs: int
+
+
+class Row(NamedTuple):
+    node: NodeView
+    facts: list[str]
+    """Its address, labels, and the settings that differ from the defaults."""
+    warnings: list[str]
+    jobs: list[str]
+    """The names of some jobs that it is running."""
+    removal_effect: str
+    """The fault tolerance that would remain. Empty if the node does not vote."""
 
 
 class NodePages:
@@ -75,10 +97,11 @@ class NodePages:
         ]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show the matching nodes or their groups, and the running runs."""
+        """Show the matching nodes, or their groups."""
         caller, query = auth.caller(request), request.query
-        context = await cluster_context(self._frame, caller)
-        everything: list[NodeView] = context["nodes"]
+        cluster = await self._frame.services.cluster.show(caller, ReadInput())
+        everything = cluster.nodes
+        versions = sorted({node.version for node in everything if node.version})
         wanted = _filter(query.items())
         found, problem = await self._matching_in_any_state(wanted, everything)
         states = Counter(node.state for node in found)
@@ -86,14 +109,26 @@ class NodePages:
         groupings = _groupings(everything)
         by = query.get("group", "") if query.get("group") in dict(groupings) else ""
         groups = _groups(found, by, query) if by else []
-        page = sliced(groups or found, query, NODES_SIZE)
-        running = await self._frame.services.runs.list(
-            caller, RunsQuery(state=("running",), limit=_RUNNING_SHOWN, stale="allow")
-        )
-        context |= {
+        down_first = sorted(found, key=lambda it: not (it.state == "down" and is_expected(it)))
+        page = sliced(groups or down_first, query, NODES_SIZE)
+        nodes: list[NodeView] = [] if groups else page["items"]
+        running = await self._running_jobs(caller, nodes)
+        applied_most = max((it.applied_index or 0 for it in everything), default=0)
+        quorum, voters = quorum_of(cluster), {it.name for it in voters_in(everything)}
+        context = {
+            "rows": [
+                Row(
+                    it,
+                    _facts(it, with_version=len(versions) > 1),
+                    _warnings(it, applied_most),
+                    running.get(it.name, []),
+                    _removal_effect(it, quorum) if it.name in voters else "",
+                )
+                for it in nodes
+            ],
+            "expiring": self._expiring_certificates(),
+            "versions": versions,
             "join_tokens": await self._usable_join_tokens(caller),
-            "running": running.items,
-            "nodes": [] if groups else page["items"],
             "groups": page["items"] if groups else [],
             "group_by": by,
             "groupings": groupings,
@@ -126,6 +161,27 @@ class NodePages:
             return [], "; ".join(each.message for each in error.errors)
         return found, ""
 
+    async def _running_jobs(self, caller: Caller, nodes: list[NodeView]) -> dict[str, list[str]]:
+        """Return the names of running jobs that the caller can see, by node."""
+        if not any(it.running_runs for it in nodes):
+            return {}
+        runs = await self._frame.services.runs.list(
+            caller, RunsQuery(state=("running",), limit=_RUNNING_NAMED, stale="allow")
+        )
+        jobs: dict[str, list[str]] = defaultdict(list)
+        for node, job in dict.fromkeys((run.node, run.job) for run in runs.items):
+            jobs[node or ""].append(job)
+        return jobs
+
+    def _expiring_certificates(self) -> dict[str, str]:
+        """Return the earliest expiry that is due, by node."""
+        now = self._frame.services.clock.now()
+        return {
+            report.vitals.name: iso_utc(min(due))
+            for report in self._frame.services.state_client.node_reports()
+            if (due := [it.ends_at for it in report.vitals.expiries if it.is_due(now)])
+        }
+
     async def _usable_join_tokens(self, caller: Caller) -> list[JoinTokenView]:
         if not caller.may("admin"):
             return []
@@ -149,7 +205,7 @@ class NodePages:
         drained = (
             it.name for it in self._frame.services.replica.state.nodes.values() if it.draining
         )
-        note = f"Draining {nodes}. Current runs continue." if draining else f"Resumed {nodes}."
+        note = f"Draining {nodes}. Current runs continue." if draining else f"Undrained {nodes}."
         return see_other(
             address("/nodes", wanted._asdict(), state=""),  # their state has changed
             await self._with_unconfirmed(request, note, drained) if draining else note,
@@ -173,7 +229,9 @@ class NodePages:
     async def undrain_one(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         await self._frame.services.cluster.undrain(auth.caller(request), NodeRef(name=name))
-        return see_other(await _list_before(request), f"Resumed {name}. It accepts new runs again.")
+        return see_other(
+            await _list_before(request), f"Undrained {name}. It accepts new runs again."
+        )
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove the node, then show the secrets that it has received."""
@@ -216,6 +274,50 @@ class NodePages:
             auth.caller(request), JoinTokenRef(id=request.match_info["id"])
         )
         return see_other("/nodes", "Join token revoked. The nodes that it admitted stay.")
+
+
+def _facts(node: NodeView, *, with_version: bool) -> list[str]:
+    facts = [node.http.rpartition("://")[2]] if node.http else []
+    facts += [f"{name}={value}" for name, value in node.labels.items()]
+    if node.role == "worker":
+        facts.append("worker")
+    if with_version and node.version:
+        facts.append(node.version)
+    if not node.runs_jobs:
+        facts.append("runs no jobs")
+    if node.only_for:
+        facts.append(f"only for {', '.join(node.only_for)}")
+    if node.ephemeral_seconds:
+        facts.append(f"ephemeral ({duration(node.ephemeral_seconds)})")
+    if node.capabilities:
+        facts.append(f"supports {', '.join(node.capabilities)}")
+    return facts
+
+
+def _warnings(node: NodeView, applied_most: int) -> list[str]:
+    if node.state == "down":
+        return []  # its last report is out of date
+    warnings = [it.message for it in node.checks]
+    offset = node.clock_offset_ms or 0
+    if abs(offset) > CLOCK_WARNING_MS:
+        side = "ahead" if offset > 0 else "behind"
+        effect = ", so it gets no runs" if abs(offset) > CLOCK_LIMIT_MS else ""
+        warnings.append(f"Its clock is {duration(abs(offset) / 1000)} {side}{effect}.")
+    missing = applied_most - (node.applied_index or applied_most)
+    if missing > LAG_ENTRIES or (node.behind_seconds or 0) > LAG_WARNING_SECONDS:
+        warnings.append("It is still catching up with the latest changes.")
+    return warnings
+
+
+def _removal_effect(voter: NodeView, quorum: Quorum) -> str:
+    if quorum.voters == 1:
+        return ""
+    spare = Quorum(quorum.voters - 1, quorum.answering - (voter.state != "down")).spare
+    if spare < 0:
+        return "Without it, too few members are up to start runs."
+    if spare == 0:
+        return "Without it, the cluster cannot tolerate a node failure."
+    return f"Without it, the cluster can tolerate {count(spare, 'node failure')}."
 
 
 async def _list_before(request: web.Request) -> str:

@@ -50,8 +50,10 @@ async def test_nodes_page_shows_a_worker_and_accepts_exactly_the_shown_labels(pa
     await page_client.sign_in()
     page = await page_client.text("/nodes")
     check_html(page)
-    for text in ("key issued", "only for team-a", "ephemeral", "uses the cluster secret"):
+    for text in ("only for team-a", "ephemeral", "Up, with a warning"):
         assert text in page
+    for text in ("key issued", "uses the cluster secret"):
+        assert text in await page_client.text("/cluster")
     assert '"<b>' not in page
     shown = html.unescape(re.search('name="shown" value="([^"]*)"', page)[1])
     await introduce(backend, "w1", team="c")

@@ -31,9 +31,10 @@ async def test_five_hundred_nodes_are_found_filtered_and_paged_by_links(page_cli
     page = await page_client.text("/nodes")
     check_html(page)
     assert len(rows(page)) == 40
+    assert rows(page)[:2] == ["web-000.fra.shop.example", "web-041.fra.shop.example"], "down first"
     following = re.search(r'rel="next" href="([^"]+)"', page)[1].replace("&amp;", "&")
     second = await page_client.text(following)
-    assert rows(second)[0] == "web-038.fra.shop.example"
+    assert rows(second)[0] == "web-026.fra.shop.example"
     third = re.search(r'rel="next" href="([^"]+)"', second)[1].replace("&amp;", "&")
     back = re.search(r'rel="prev" href="([^"]+)"', await page_client.text(third))[1]
     assert rows(await page_client.text(back.replace("&amp;", "&"))) == rows(second)
@@ -101,8 +102,9 @@ async def test_a_row_has_the_address_and_no_usage_if_the_node_is_down(page_clien
     await page_client.sign_in()
     page = await page_client.text("/nodes")
     down, up = row_of(page, "web-000"), row_of(page, "web-001")
-    assert ">web-000.fra.shop.example:8470<" in down
-    for label in ("CPU of", "Memory of", "Disk of", " ms<"):
+    assert ">web-000.fra.shop.example:8470 · rack=r00" in down
+    assert "Down, last seen" in down
+    for label in ("CPU of", "Memory of", "Disk of"):
         assert label in up
         assert label not in down
 
@@ -114,4 +116,30 @@ async def test_rows_have_a_version_only_if_the_versions_differ(page_client, back
     nodes = backend.replica.state.nodes
     for name, node in list(nodes.items()):
         nodes[name] = replace(node, version="0.2.0")
-    assert (await page_client.text("/nodes")).count("0.2.0") == 1
+    assert (await page_client.text("/nodes")).count("0.2.0") == 0
+    assert "0.2.0" in await page_client.text("/cluster")
+
+
+async def test_a_row_names_only_running_jobs_that_the_reader_can_see(page_client, backend):
+    for name in ("shop", "payroll"):
+        await backend.job(name, tags=[name])
+        await backend.launch((await backend.run(name)).id)
+    await page_client.sign_in()
+    page = await page_client.text("/nodes")
+    assert "shop" in page
+    assert "payroll" in page
+    await page_client.post("/settings/users/the-admin", grants="operator: shop")
+    page = await page_client.text("/nodes")
+    assert "shop" in page
+    assert "payroll" not in page
+
+
+async def test_consensus_terms_are_on_the_cluster_tab_only(page_client):
+    await page_client.sign_in("viewer")
+    nodes, cluster = [
+        (await page_client.text(path)).partition("<main")[2].partition("</main>")[0].lower()
+        for path in ("/nodes", "/cluster")
+    ]
+    for word in ("leader", "voter", "term", "lag", "clock offset"):
+        assert word not in nodes
+        assert word in cluster

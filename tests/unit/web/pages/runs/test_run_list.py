@@ -127,7 +127,7 @@ async def test_the_command_line_prints_a_series_as_a_line(backend, capsys):
 
 @pytest.mark.parametrize(
     "path",
-    ["/", "/runs", "/jobs", "/jobs/long", "/jobs/long/why?at={at}", "/nodes", "/flows/{run}"],
+    ["/", "/runs", "/jobs", "/jobs/long", "/jobs/long/why?at={at}", "/flows/{run}"],
 )
 async def test_what_runs_can_be_killed_wherever_it_is_shown(page_client, path):
     backend = page_client.backend
