@@ -83,8 +83,9 @@ async def test_equal_entries_share_a_row_that_leads_to_their_nodes(hosts, page_c
     await move(page_client, f"/discover/adopt?id={first}")
     page = await read(page_client, "/discover")
     assert words(page).count("rotate") == 1
-    assert "2 nodes n1, n2 root 17 3 * * * At 03:17 every day" in words(page)
-    assert "Unmanaged 1 Adopted 1 Adopt 1… Release 1…" in words(page)
+    assert "as root Unmanaged 1 Adopted 1 2 nodes n1, n2 At 03:17 every day" in words(page)
+    assert "17 3 * * *" in words(page)
+    assert "Adopt 1… Release 1…" in words(page)
     assert entries_of(await read(page_client, link(page, "Adopt 1"))).split()[1:] == [second]
     nodes = await read(page_client, link(page, "2 nodes"))
     assert re.findall(r'name="id" value="([^"]*)"', nodes) == [first, second]
@@ -109,10 +110,28 @@ async def test_filters_apply_to_the_list_and_to_select_all(hosts, page_client, q
     hosts.add("n2", "mirror", obstacle="anacron runs it")
     page = await read(page_client, f"/discover?{query}")
     assert re.findall(r'<code id="c\d+">(\w+)', page) == expected
-    assert ("(1 hidden)" in page) == (not query)
+    assert ("Show 1 entry of packages" in page) == (not query)
+    assert ("Hide the entries of packages" in page) == ("system" in query)
     preview = await read(page_client, f"/discover/adopt?all=1&{query}")
     assert re.findall(r"<b>(\w+)</b>", preview) == [it for it in expected if it != "mirror"]
     assert ("1 selected entry is left out" in preview) == ("mirror" in expected)
+
+
+@pytest.mark.parametrize(
+    ("query", "label", "expected"),
+    [
+        ("", "Adopt all…", ["report", "sweep", "mirror"]),
+        ("node=n1", "Adopt whole host…", ["report", "sweep"]),
+        ("node=n1&q=sweep", "Adopt all matching…", ["sweep"]),
+    ],
+)
+async def test_the_primary_button_previews_the_listed_entries(
+    hosts, page_client, query, label, expected
+):
+    for node, name in (("n1", "report"), ("n1", "sweep"), ("n2", "mirror")):
+        hosts.add(node, name)
+    page = await read(page_client, f"/discover?{query}")
+    assert re.findall(r"<b>(\w+)</b>", await read(page_client, link(page, label))) == expected
 
 
 async def test_only_refresh_skips_the_cache(hosts, page_client):
@@ -310,16 +329,16 @@ async def test_first_steps_lead_with_discovery_and_ask_no_node(hosts, page_clien
 
 async def test_deleting_an_adopted_job_offers_its_release(adopted, hosts, page_client, backend):
     await backend.job("plain")
-    assert "Nothing will run" not in await read(page_client, "/jobs/plain")
-    single = await read(page_client, "/jobs/report")
-    assert "Nothing will run the entry that report has adopted." in single.partition("<dialog")[2]
+    assert "Nothing will run" not in await read(page_client, "/jobs/plain/delete")
+    single = await read(page_client, "/jobs/report/delete")
+    assert "Nothing will run the entry that report has adopted." in single
     assert entries_of(await read(page_client, link(single, "Release the entry"))).strip() == adopted
     await move(page_client, f"/discover/adopt?id={hosts.add('n2', 'sweep')}")
     bulk = await (await page_client.post("/jobs/bulk/delete", all="1")).text()
     assert "Nothing will run the entries that 2 jobs have adopted: report, sweep." in words(bulk)
     await move(page_client, link(bulk, "Release the entries"))
     assert phases(backend) == [("n1", "released"), ("n2", "released")]
-    assert "Nothing will run" not in await read(page_client, "/jobs/report")
+    assert "Nothing will run" not in await read(page_client, "/jobs/report/delete")
 
 
 async def test_resuming_a_released_job_needs_confirmation(adopted, page_client, backend):
