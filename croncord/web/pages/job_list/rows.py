@@ -19,7 +19,6 @@ from croncord.web.pages.frame import Frame
 from croncord.web.pages.job_list import status
 from croncord.web.pages.jobs.history import STRIP_RUNS, Strip, strip_of
 from croncord.web.pages.kept import Inputs
-from croncord.web.pages.runs.start_form import needs_values
 
 
 class _Row(NamedTuple):
@@ -90,7 +89,6 @@ async def _inputs(row: _Row) -> Inputs:
         "status": shown,
         "notes": status.notes_of(job, shown),
         "open_failures": status.open_failures(job),
-        "needs_values": needs_values(job),
         "age": status.age,
         "until": status.until,
         "zone_note": status.zone_note,
