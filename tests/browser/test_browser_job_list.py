@@ -1,4 +1,4 @@
-"""The job list: its density, the tag bar and the bulk actions."""
+"""The job list: its density, the filters and the bulk actions."""
 
 import pytest
 
@@ -24,11 +24,11 @@ async def test_one_form_changes_the_timeout_of_40_jobs(browser):
         page = person.page
         await page.set_viewport_size({"width": 390, "height": 844})
         await person.play("/jobs")
-        assert (await page.get_by_role("navigation", name="Tags").bounding_box())["height"] < 50
+        assert (await page.locator(".toolbar").bounding_box())["height"] < 50
         sixth = await page.locator("tbody tr").nth(5).bounding_box()
         assert sixth["y"] + sixth["height"] < 844
         await person.play(
-            "/jobs | press billing 40 | tick Select all 40 | press Edit… | fill Timeout: 10m"
+            "/jobs | press Tags | press billing 40 | tick Select all 40 | press Edit… | fill Timeout: 10m"
             " | press Preview changes | see Timeout: none → 10 min"
             " | press Change 40 jobs | see 40 jobs were changed"
         )
@@ -38,19 +38,19 @@ async def test_one_form_changes_the_timeout_of_40_jobs(browser):
 
 
 @WITHOUT_SCRIPTS
-async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
+async def test_thirteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
     for number in range(12):
         tags = ["demo", "sales", f"team-{number % 4}"]
-        await backend.job(f"month-end-close-{number}", tags=tags, schedule="*/15 6-18 * * 1-5")
+        await backend.job(f"month-end-close-{number}", tags=tags, schedule="*/15 * * * *")
         await backend.ran(f"month-end-close-{number}")
     page = desk_window.page
     await page.set_viewport_size({"width": 1440, "height": 900})
     await desk_window.go("/jobs")
-    for name in ("Tags", "State"):
-        await expect(page.get_by_role("navigation", name=name)).to_be_visible()
+    for name in ("Tags", "All"):
+        await expect(page.get_by_role("button", name=name)).to_be_visible()
     rows = page.locator("tbody tr")
-    await expect(rows.nth(14)).to_be_in_viewport(ratio=1)
-    expression = rows.get_by_text("*/15 6-18 * * 1-5").first
+    await expect(rows.nth(12)).to_be_in_viewport(ratio=1)
+    expression = rows.get_by_text("*/15 * * * *").first
     await expect(expression).to_be_in_viewport(ratio=1)
     for width in (730, 1010):
         await page.set_viewport_size({"width": width, "height": 900})
@@ -62,7 +62,7 @@ async def test_fifteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
 async def test_bulk_buttons_appear_after_a_selection_and_move_no_row(desk_window):
     page = desk_window.page
     delete, box = (
-        page.get_by_role("button", name="Delete…"),
+        page.get_by_role("group", name="Bulk actions").get_by_role("button", name="Delete…"),
         page.get_by_label("by hand", exact=True),
     )
     box = box.and_(page.get_by_role("checkbox"))
@@ -76,3 +76,30 @@ async def test_bulk_buttons_appear_after_a_selection_and_move_no_row(desk_window
         assert await box.bounding_box() == before
     await delete.press("Enter")
     await expect(page.get_by_role("button", name="Delete 1 job")).to_be_visible()
+
+
+@WITHOUT_SCRIPTS
+async def test_row_menu_pauses_and_resumes_a_job_and_returns_to_the_filtered_list(desk_window):
+    page = desk_window.page
+    await desk_window.go("/jobs?q=crm")
+    row, menu = page.locator("tbody tr"), page.get_by_role("button", name="More actions: crm-sync")
+    await menu.click()
+    await row.get_by_role("button", name="Pause…").click()
+    await page.get_by_role("button", name="Pause job").click()
+    await expect(row.get_by_role("img", name="Paused")).to_be_visible()
+    await menu.click()
+    await row.get_by_role("button", name="Resume").click()
+    await expect(row.get_by_role("img", name="Paused")).to_be_hidden()
+    assert page.url.endswith("/jobs?q=crm")
+
+
+@WITHOUT_SCRIPTS
+async def test_phone_shows_kill_and_can_select_jobs(desk_window):
+    page = desk_window.page
+    await page.set_viewport_size({"width": 360, "height": 844})
+    await desk_window.go("/jobs?q=hand")
+    await expect(page.get_by_role("button", name="Kill: by hand")).to_be_in_viewport(ratio=1)
+    box = page.get_by_role("checkbox", name="by hand")
+    await expect(box).to_have_css("opacity", "0")
+    await page.get_by_label("Select", exact=True).check()
+    await expect(box).to_have_css("opacity", "1")

@@ -22,6 +22,7 @@ async def test_eight_steps_with_a_join_take_at_most_20_clicks(node_window, node)
         await click("button", "Save")
 
     await node_window.go("/")
+    await click("link", "Jobs")
     await click("link", "Workflows")
     await add("start", "New workflow")
     for name in ("orders", "stock", "customers"):

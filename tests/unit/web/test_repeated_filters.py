@@ -68,8 +68,13 @@ async def test_page_job_filters_combine(page_client, query, names):
 async def test_links_of_the_job_list_keep_all_filters(page_client):
     await page_client.sign_in()
     page = await page_client.text("/jobs?tag=billing&tag=prod&q=state:waiting")
-    assert 'value="tag:billing tag:prod state:waiting"' in page
-    assert 'href="/jobs?q=tag%3Abilling+tag%3Aprod"' in page  # the chip "All"
+    search_form = re.search('role="search" data-live-form.*?</form>', page)[0]
+    assert re.findall(r'name="(\w+)"[^>]* value="([^"]+)"', search_form) == [
+        ("q", "state:waiting"),
+        ("tag", "billing"),
+        ("tag", "prod"),
+    ]
+    assert 'href="/jobs?tag=billing&amp;tag=prod">All' in page
     assert "/jobs?tag=billing&amp;tag=prod&amp;q=state%3Awaiting&amp;sort=next_run" in page
     saved = await page_client.post(
         "/views", listing="jobs", name="mine", query="tag=billing&tag=prod"

@@ -18,19 +18,15 @@ async def page_client(backend):
 
 
 def links(page):
-    chips = re.search('<nav class="chips" aria-label="Saved views">.*?</nav>', page, re.DOTALL)
-    found = (
-        re.findall(r'<a href="([^"]+)"[^>]*>(?:<svg.*?</svg>)?([^<]+)</a>', chips[0])
-        if chips
-        else []
-    )
+    menu = re.search('id="view-menu" popover>.*?</div>', page)
+    found = re.findall(r'<a [^>]*href="([^"]+)"[^>]*>([^<]+)</a>', menu[0]) if menu else []
     return {word: unescape(href) for href, word in found}
 
 
 async def test_a_filtered_list_is_saved_opened_and_forgotten(page_client):
     assert links(await page_client.text("/jobs")) == {}
     page = await page_client.text("/jobs?q=tag%3Aprod&sort=next_run&cursor=&at=0")
-    form = await page_client.text(links(page)["Save view"])
+    form = await page_client.text(links(page)["Save view…"])
     check_html(form)
     assert "q: tag:prod" in form
     query = unescape(re.search('name="query" value="([^"]+)"', form)[1])
@@ -41,9 +37,10 @@ async def test_a_filtered_list_is_saved_opened_and_forgotten(page_client):
     href = links(page)["what &lt;matters&gt;"]
     page = await page_client.text(href)
     assert "1–1 of 1" in page
-    assert "Save view" not in links(page)
+    assert "View: what &lt;matters&gt;" in page
+    assert "Save view…" not in links(page)
     assert links(await page_client.text("/runs")) == {}
-    kept = await page_client.text(links(page)["Manage"])
+    kept = await page_client.text(links(page)["Manage views"])
     check_html(kept)
     answer = await page_client.post("/views/forget", listing="jobs", name="what <matters>")
     assert answer.status == 303

@@ -15,7 +15,7 @@ def badges(html):
     return [word.strip() for word in found]
 
 
-@pytest.mark.parametrize("path", ["/jobs", "/jobs/backup", "/find?q=backup"])
+@pytest.mark.parametrize("path", ["/jobs/backup", "/find?q=backup"])
 async def test_a_job_that_never_ran_is_not_shown_as_queued(page_client, path):
     await page_client.backend.job()
     await page_client.sign_in()

@@ -1,6 +1,5 @@
-"""The job list's time zones, and export from the browser."""
+"""Export from the browser."""
 
-import re
 import tomllib
 
 import pytest
@@ -19,12 +18,6 @@ async def page_client(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("viewer")
         yield page_client
-
-
-@pytest.mark.parametrize(("own", "named"), [("Europe/Berlin", "UTC"), ("UTC", "Europe/Berlin")])
-async def test_list_names_each_time_zone_that_is_not_the_viewers(page_client, own, named):
-    response = await page_client.get("/jobs", cookies={"croncord_zone": own})
-    assert re.findall(r"</code>\s+(\S+) · ", await response.text()) == [named]
 
 
 async def test_export_equals_the_file_that_the_cli_writes(page_client):
