@@ -9,10 +9,12 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.runs.failure_cause import unknown_cause
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import visibility_key
+from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.problems.grouping import ProblemRow, group_problems
 from croncord.service.problems.index import Problems
 from croncord.service.runs.failures import CurrentFailure
+from croncord.state.failures.reading import jobs_with_failures
+from croncord.state.state import ClusterState
 
 MANY_FAILURES: Final = 2000
 LAG_SECONDS: Final = 10
@@ -74,9 +76,8 @@ class ProblemRows:
         index = self._state_client.problem_index
         await index.refresh()
         state, found = self._state_client.state, index.visible(caller, tags)
-        failures = state.failures.digest if state.has(Rule.OPEN_FAILURES) else state.digest()
         key = ("problem rows", _reader(caller), tags, job_id)
-        stamp = (found, failures, state.definitions_stamp, state.nodes.digest)
+        stamp = (found, _stamp(state, caller, found))
         task: asyncio.Task[_Grouped] | None = self._cache.find(key, stamp)
         if task is None or (task.done() and self._is_outdated(task)):
             # Requests share the task, so it gets the context of none of them.
@@ -117,6 +118,17 @@ class ProblemRows:
 def _reader(caller: Caller) -> Hashable:
     """Keep the cache entries of callers apart, since each sees other problems."""
     return visibility_key(caller), caller.role, caller.scopes
+
+
+def _stamp(state: ClusterState, caller: Caller, found: Problems) -> object:
+    """Return a stamp of the failures, jobs and nodes that the rows depend on."""
+    if not state.has(Rule.OPEN_FAILURES):
+        return state.digest()
+    # Other jobs decide what a limited caller may know of a cause, and which nodes a job needs.
+    if not sees_all(caller) or any(it.kind == "nodes" for it in found):
+        return state.failures.digest, state.definitions_stamp, state.nodes.digest
+    late = [it.job_id for group in found if group.kind == "late" for it in found[group]]
+    return state.failures.digest, [*map(state.jobs.get, (*jobs_with_failures(state), *late))]
 
 
 def _lacks_record(failure: CurrentFailure) -> bool:

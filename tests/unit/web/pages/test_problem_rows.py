@@ -9,6 +9,8 @@ from croncord.state.cluster.nodes import MarkNodes
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import on_one_line
 from tests.support.web.problem_list import counts, heading, link, rows
+from tests.unit.cli.jobs.test_autonomous_commands import add_dump, lose
+from tests.unit.features.heartbeats.test_heartbeat_jobs import create, missed_after
 from tests.unit.service.problems.test_problem_list import alarm
 from tests.unit.web.pages.test_acknowledging import submit
 from tests.unit.web.pages.test_failure_pages import active, backend, fail, form, groups
@@ -103,6 +105,30 @@ async def test_a_job_that_is_late_because_it_fails_has_one_row(backend, page_cli
     assert counts(await page_client.text("/")) == (0, 0)
 
 
+async def test_a_late_heartbeat_has_one_row_with_its_missed_pings(backend, api, page_client):
+    await create(api)
+    await missed_after(api, 4201)
+    await page_client.sign_in()
+    page = await page_client.text("/")
+    (row,) = rows(page)
+    assert row.startswith("dump is late")
+    assert "Rerun" not in row
+    assert counts(page) == (1, 1)
+
+
+async def test_a_cut_off_node_has_one_row_with_its_autonomous_jobs(backend, page_client):
+    await add_dump(backend)
+    await lose(backend)
+    await page_client.sign_in()
+    page = await page_client.text("/")
+    (row,) = rows(page)
+    assert row.startswith("Node n2 is down")
+    assert "Rerun" not in row, "the node may still report the run"
+    details = await page_client.text(link(page, "1 job affected"))
+    assert "Rerun" in rows(details, "run")[0]
+    assert "may have finished there" in details
+
+
 async def test_a_filtered_heading_names_the_headers_count_too(backend, page_client):
     await page_client.sign_in()
     await fail(backend, "crm", tags=["sales"])
@@ -141,10 +167,13 @@ async def test_the_header_groups_again_only_after_a_change(backend, page_client)
     ) as grouped:
         await page_client.text("/runs")
         await backend.ran("fine")
+        await backend.services.jobs.patch(ADMIN, "fine", {"owner": "ops"})
         for path in ("/jobs", "/pulse", "/"):
             assert 'data-problems="1"' in await page_client.text(path)
         assert grouped.call_count == 1
-        await backend.ran("crm")
+        await backend.services.jobs.patch(ADMIN, "crm", {"name": "sales"})
+        assert rows(await page_client.text("/"))[0].startswith("sales failed")
+        await backend.services.jobs.delete(ADMIN, "sales")
         assert 'data-problems="0"' in await page_client.text("/pulse")
 
 
