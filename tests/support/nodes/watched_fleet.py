@@ -15,6 +15,7 @@ from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, free_ports, ru
 from tests.support.nodes.tuned_nodes import STEADY, tuned
 from tests.support.servers.alertmanager import PASSWORD_IN_URL, alertmanager
 from tests.support.servers.notification_sinks import http_sink
+from tests.support.web.problem_list import heading
 
 EAGER = {
     "features.notifications.problems.reporter.CHECK_SECONDS": 0.2,
@@ -140,7 +141,7 @@ class WatchedFleet(Fleet):
             ),
             "croncord_problems": sum(map(int, counts)),
             "croncord_healthy": "\ncroncord_healthy 1" in metrics,
-            "the overview is healthy": "Healthy" in overview,
+            "the overview is healthy": heading(overview) in ("No problems", "No jobs yet"),
             "Alertmanager": len(self.firing(lambda it: it["fingerprint"])),
             "incidents": self.incidents(),
         }

@@ -16,6 +16,7 @@ from tests.support.backend.cron_host import cron_host
 from tests.support.backend.services import ADMIN
 from tests.support.state.adoption_records import set_adoption
 from tests.support.web.page_client import check_html
+from tests.support.web.problem_list import details, heading
 
 JOB = "app-report"
 SHOP = Caller("user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),))
@@ -68,8 +69,8 @@ async def test_a_deleted_job_is_reported_until_its_entry_is_released(backend, pa
     assert "backup was deleted" in (await checks(backend))[0]
     await page_client.sign_in()
     overview = await page_client.text("/")
-    assert "1 adoption needs attention" in overview
-    assert "<code>croncord discover release --job backup</code>" in overview
+    assert heading(overview) == "1 problem"
+    assert "<code>croncord discover release --job backup</code>" in await details(page_client)
     assert f'href="/deleted-jobs/{job.id}"' in overview
     assert "Restore" in await page_client.text(f"/deleted-jobs/{job.id}")
 
@@ -92,12 +93,12 @@ async def test_users_see_only_their_jobs_and_only_admins_see_files(backend, page
     await page_client.sign_in()
     overview = await page_client.text("/")
     check_html(overview)
-    assert "3 adoptions need attention" in overview
+    assert heading(overview) == "3 problems"
     assert "/etc/cron.d/&lt;b&gt;x" in overview
-    assert "2 adoptions need attention" in await page_client.text("/?tag=shop")
+    assert heading(await page_client.text("/?tag=shop")) == "2 of 3 problems"
     await page_client.sign_in("operator")
     overview = await page_client.text("/")
-    assert "2 adoptions need attention" in overview
+    assert heading(overview) == "2 problems"
     assert "cron.d" not in overview
 
 

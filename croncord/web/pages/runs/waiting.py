@@ -1,7 +1,7 @@
-"""The waiting and held runs that the overview and the job page list."""
+"""The waiting and held runs that the overview lists."""
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final
 
 from croncord.domain.runs.record import Run
 from croncord.operations.runs import RunView
@@ -14,15 +14,10 @@ from croncord.state.state import ClusterState
 _SHOWN: Final = 5
 
 
-class WaitingRuns(NamedTuple):
-    runs: list[RunView]
-    """One run of each of the oldest triggers."""
-    total: int
-
-
-def waiting_runs(state: ClusterState, caller: Caller, active: Iterable[Run]) -> WaitingRuns:
+def waiting_runs(state: ClusterState, caller: Caller, active: Iterable[Run]) -> list[RunView]:
+    """Return one run of each of the oldest triggers."""
     stopped = (run for run in active if run.is_waiting or run.is_held)
     waiting = [run for run in stopped if sees_job_id(state, caller, run.job_id)]
     triggers = {(run.nominal_time, run.job, run.flow_id): run for run in waiting}
     shown = (redact_wait(state, caller, triggers[key]) for key in sorted(triggers)[:_SHOWN])
-    return WaitingRuns([run_view(run) for run in shown], len(waiting))
+    return [run_view(run) for run in shown]

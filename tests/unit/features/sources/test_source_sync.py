@@ -262,9 +262,9 @@ async def test_failing_source_is_in_overview_and_metrics(backend, shop, page_cli
     await shop.poll()
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert "1 git source needs attention" in page
+    assert "The git source shop cannot be synced" in page
     assert "report.toml:3: report: &lt;b&gt;" in page
-    assert "Nothing needs attention" not in page
+    assert "No problems" not in page
     await page_client.sign_in("viewer")
     assert "report.toml" not in await page_client.text("/")
     metrics = await page_client.text("/metrics")

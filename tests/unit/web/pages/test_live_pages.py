@@ -132,8 +132,8 @@ async def test_the_requester_of_a_run_does_not_get_the_approvers_page(backend, s
     await backend.job(approver="operator")
     ada, bo = await sign_in("ada"), await sign_in("bo")
     await backend.services.jobs.run(ada.caller, "backup")
-    assert "Waiting for your approval" in await bo.refresh()
-    assert "Waiting for approval" in await ada.refresh()
+    assert "needs your approval" in await bo.refresh()
+    assert "needs approval" in await ada.refresh()
 
 
 async def test_a_refresh_shows_the_change_that_caused_it(backend, sign_in, rendered):

@@ -31,14 +31,14 @@ async def test_a_viewer_sees_collisions_without_the_button(page_client):
 
 
 @pytest.mark.heavy
-async def test_the_overview_shows_what_was_and_what_is_planned(page_client):
+async def test_the_overview_shows_the_last_day(page_client):
     await page_client.backend.job("often", schedule="*/5 * * * *")
     await page_client.backend.ran("often", state="failed")
     await page_client.sign_in()
     page = await page_client.text("/")
     check_html(page)
-    assert page.count('<a href="/schedule" tabindex="-1">') == 24
-    chart, legend = page.split('<p class="legend"')
+    assert page.count('<rect class="bg"') == 48
+    legend, chart = page.split('<div class="card last-day"')
     assert [it.count('<rect class="s-failed t-bad"') for it in (chart, legend)] == [1, 1]
     assert '<td class="grow">1 failed' in page
     link = re.search(r'<a href="(/runs\?since=[^"]+)" tabindex="-1"><title>[^<]*1 failed', page)[1]
