@@ -34,6 +34,8 @@ _TEXTS: Final = (
     *("text", "file", "kind", "user", "node", "cron", "timezone", "prefix"),
     *("tags", "labels", "without"),
 )
+_RARE: Final = ("kind", "cron", "without", "prefix", "tags", "labels")
+"""These fields are folded away, unless one has a value or the import was rejected."""
 _LONGEST: Final = 500
 _TO_DO: Final = {"create": "new", "update": "will be updated", "unchanged": "unchanged"}
 _DONE: Final = {"create": "created", "update": "updated", "delete": "deleted"}
@@ -109,6 +111,7 @@ class ImportPage:
             "typed": typed,
             "error": error,
             "errors": errors,
+            "shows_rare_fields": bool(error) or any(typed[name] for name in _RARE),
             "kinds": KINDS,
             "crons": [
                 ("", "Detect automatically"),

@@ -94,6 +94,21 @@ async def test_a_pasted_crontab_is_looked_at_chosen_from_and_made(page_client):
     assert "/opt/app/backup.sh --full" in back
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_open"),
+    [
+        ({"then": "back"}, False),
+        ({"then": "back", "prefix": "old-"}, True),
+        ({"labels": "not a pair"}, True),
+    ],
+)
+async def test_rare_options_are_unfolded_when_used_or_rejected(page_client, fields, is_open):
+    typed = {"text": CRONTAB, "user": "ada", "timezone": "UTC"} | fields
+    page = await (await page_client.post("/jobs/import", typed)).text()
+    check_html(page)
+    assert ('<details class="fold" open>' in page) == is_open
+
+
 async def test_an_edited_crontab_changes_its_jobs_and_deletes_only_what_is_chosen(backend):
     await took(backend, "0 6 * * * /opt/a.sh\n0 7 * * * /opt/b.sh\n", user="ada")
     edited = "0 8 * * * /opt/a.sh"
