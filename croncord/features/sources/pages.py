@@ -76,6 +76,7 @@ class SourcePages:
         context = paged(request, f"{HERE}/{source.name}", source.jobs) | {
             "source": source,
             "plan": source.plan and excerpt(source.plan),
+            "notes": _plan_notes(source),
             "offers_takeover": auth.caller(request).may("admin") and _has_conflict(source),
             "display": display,
             "short_commit": short_commit,
@@ -131,6 +132,13 @@ class SourcePages:
     async def _source(self, request: web.Request) -> ops.SourceView:
         query = ops.SourceQuery(source=request.match_info["source"], stale="allow")
         return await self._sources.get(auth.caller(request), query)
+
+
+def _plan_notes(source: ops.SourceView) -> list[str]:
+    """Return the plan's notes, except the reason for a hold if the source's message has all of it."""
+    notes = source.plan.notes if source.plan else ()
+    _, held, reason = source.message.partition(" is held because ")
+    return [it for it in notes if not (held and f"{held}{reason}." in it)]
 
 
 def _has_conflict(source: ops.SourceView) -> bool:

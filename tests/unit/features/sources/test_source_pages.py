@@ -66,6 +66,7 @@ async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, 
     page = await page_client.text("/sources/shop")
     assert f'name="expect_commit" value="{shown}"' in page
     assert page.index("- delete report") < page.index("+ create other")
+    assert page.partition("<dialog")[0].count("is held because") == 1
     newer = shop.push(third="")
     for commit, status in (("x" * 100, 422), (shown, 409), (newer, 303)):
         assert backend.replica.state.job_named("report")
