@@ -12,11 +12,13 @@ from multidict import MultiDict
 from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
 from croncord.operations import STOP_THE_HOST, Input, ReadInput
+from croncord.operations.cluster import ClusterView
 from croncord.operations.health_checks import (
     CLOCK_LIMIT_MS,
     CLOCK_WARNING_MS,
     LAG_ENTRIES,
     LAG_WARNING_SECONDS,
+    has_leader,
     is_expected,
     voters_in,
 )
@@ -128,7 +130,7 @@ class NodePages:
             ],
             "expiring": self._expiring_certificates(),
             "versions": versions,
-            "join_tokens": await self._usable_join_tokens(caller),
+            "join_tokens": await self._usable_join_tokens(caller, cluster),
             "groups": page["items"] if groups else [],
             "group_by": by,
             "groupings": groupings,
@@ -182,8 +184,11 @@ class NodePages:
             if (due := [it.ends_at for it in report.vitals.expiries if it.is_due(now)])
         }
 
-    async def _usable_join_tokens(self, caller: Caller) -> list[JoinTokenView]:
-        if not caller.may("admin"):
+    async def _usable_join_tokens(
+        self, caller: Caller, cluster: ClusterView
+    ) -> list[JoinTokenView]:
+        # Without a leader, no token admits a node, and a second read would wait for one again.
+        if not (caller.may("admin") and has_leader(cluster)):
             return []
         tokens = await self._frame.services.join_tokens.unexpired(caller, Input())
         return [token for token in tokens.items if token.uses_left != 0]
