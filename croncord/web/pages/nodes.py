@@ -114,20 +114,8 @@ class NodePages:
         down_first = sorted(found, key=lambda it: not (it.state == "down" and is_expected(it)))
         page = sliced(groups or down_first, query, NODES_SIZE)
         nodes: list[NodeView] = [] if groups else page["items"]
-        running = await self._running_jobs(caller, nodes)
-        applied_most = max((it.applied_index or 0 for it in everything), default=0)
-        quorum, voters = quorum_of(cluster), {it.name for it in voters_in(everything)}
         context = {
-            "rows": [
-                Row(
-                    it,
-                    _facts(it, with_version=len(versions) > 1),
-                    _warnings(it, applied_most),
-                    running.get(it.name, []),
-                    _removal_effect(it, quorum) if it.name in voters else "",
-                )
-                for it in nodes
-            ],
+            "rows": await self._rows(caller, cluster, nodes, with_version=len(versions) > 1),
             "expiring": self._expiring_certificates(),
             "versions": versions,
             "join_tokens": await self._usable_join_tokens(caller, cluster),
@@ -162,6 +150,23 @@ class NodePages:
         except Invalid as error:
             return [], "; ".join(each.message for each in error.errors)
         return found, ""
+
+    async def _rows(
+        self, caller: Caller, cluster: ClusterView, nodes: list[NodeView], *, with_version: bool
+    ) -> list[Row]:
+        running = await self._running_jobs(caller, nodes)
+        applied_most = max((it.applied_index or 0 for it in cluster.nodes), default=0)
+        quorum, voters = quorum_of(cluster), {it.name for it in voters_in(cluster.nodes)}
+        return [
+            Row(
+                node=it,
+                facts=_facts(it, with_version=with_version),
+                warnings=_warnings(it, applied_most),
+                jobs=running.get(it.name, []),
+                removal_effect=_removal_effect(it, quorum) if it.name in voters else "",
+            )
+            for it in nodes
+        ]
 
     async def _running_jobs(self, caller: Caller, nodes: list[NodeView]) -> dict[str, list[str]]:
         """Return the names of running jobs that the caller can see, by node."""

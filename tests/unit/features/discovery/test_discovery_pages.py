@@ -321,9 +321,8 @@ async def test_only_admins_see_the_inventory(adopted, hosts, page_client, backen
     assert (hosts.scans, phases(backend)) == (scans, [("n1", "adopted")])
 
 
-async def test_first_steps_lead_with_discovery_and_ask_no_node(hosts, page_client):
-    text = words(await read(page_client, "/"))
-    assert text.index("Find the cron jobs you already have") < text.index("Run a job")
+async def test_first_steps_offer_discovery_and_ask_no_node(hosts, page_client):
+    assert link(await read(page_client, "/"), "Find cron jobs") == "/discover"
     assert hosts.scans == 0
 
 

@@ -93,7 +93,7 @@ async def test_any_token_signs_in_with_its_role_until_it_is_revoked(page_client,
     assert (await page_client.post("/login", token=secret)).status == 303
     page = await page_client.text("/cluster")
     assert f'token a {role}</strong><span class="soft small">{role}<' in page
-    assert ("Pause the whole cluster?" in page) == (role == "admin")
+    assert ("Pause the cluster" in page) == (role == "admin")
     assert (await page_client.get("/jobs/new")).status == (403 if role == "viewer" else 200)
     tokens = (await page_client.backend.services.users.list_tokens(ADMIN, PageQuery())).items
     await page_client.backend.services.users.revoke_token(ADMIN, TokenRef(id=tokens[0].id))
