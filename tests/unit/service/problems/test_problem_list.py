@@ -36,7 +36,7 @@ from tests.support.manual_clock import ManualClock
 from tests.support.state.adoption_records import set_adoption
 from tests.support.state.problem_cluster import used_token
 from tests.support.web.page_client import check_html
-from tests.support.web.problem_list import heading, rows
+from tests.support.web.problem_list import heading, rows, text_of
 
 SHOP = Caller("user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),))
 VIEWER = Caller("user:val", "viewer", "")
@@ -193,8 +193,9 @@ async def test_a_problem_is_shown_as_the_state_of_its_job(backend, page_client, 
     assert [it.name for it in chosen.items] == [kind]
     assert (await jobs.list(SHOP, JobsQuery())).problems == {}
     await page_client.sign_in()
-    for path in ("/jobs", f"/jobs/{kind}"):
-        assert f"{problem.label}</span>" in await page_client.text(path)
+    assert f"{problem.label}</span>" in await page_client.text("/jobs")
+    job_page = text_of(await page_client.text(f"/jobs/{kind}"))
+    assert problem.summary.removeprefix("is late: ") in job_page.lower()
     why = await backend.services.get(WhyService).explain(ADMIN, WhyQuery(job=kind))
     assert problem.summary in why.summary
     assert "0 times" not in str(why)

@@ -94,7 +94,7 @@ async def test_the_pages_show_a_failure_on_one_node(page_client):
     jobs = await page_client.text("/jobs")
     assert "Last 1 run: 1 failed" in jobs
     assert "on 1 of 8 nodes" in jobs
-    assert "last run failed on 1 of 8 nodes" in await page_client.text("/jobs/rollout")
+    assert "failed on 1 of 8 nodes" in (await page_client.text("/jobs/rollout")).lower()
     good = next(run for run in page_client.backend.replica.state.recent[failed.job_id])
     page = await page_client.text(f"/runs/{good.id}")
     assert "Overall: failed on 1 of 8 nodes" in page

@@ -55,7 +55,7 @@ async def test_what_runs_longer_than_usual_is_marked():
             shown = card(await page_client.text("/"), "Running")
             assert f"etl 1 min 30 s on n1 Slow: {words}" in shown
             assert f"unusual: {words}" in await page_client.text("/runs")
-            assert "typically 0 ms" in await page_client.text(f"/runs/{run.id}")
+            assert "longer than the usual 0 ms" in await page_client.text(f"/runs/{run.id}")
         await backend.close()
 
 
