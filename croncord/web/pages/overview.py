@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping
 from datetime import UTC, datetime
+from enum import StrEnum
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
@@ -41,6 +42,15 @@ from croncord.web.pages.runs.waiting import waiting_runs
 _PROBLEMS, _RUNNING, _APPROVALS, _UPCOMING = 6, 8, 10, 5
 _SAID_ELSEWHERE: Final = frozenset({"quorum", "spare", "pause", "jobs"})
 """The health checks that the heading, a note or the list stands for."""
+
+
+class _Closed(StrEnum):
+    """Why a job that has failed has no open failure, in the order of the page."""
+
+    IN_GROUPS = "Failures in run groups"
+    MISSED_PINGS = "Missed pings"
+    RECOVERED = "Recovered"
+    DELETED = "Deleted jobs and test runs"
 
 
 class Failures(NamedTuple):
@@ -208,23 +218,23 @@ def _unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:
 
 def _closed_failures(
     state: ClusterState, history: RunHistory, failed: Mapping[str, Total]
-) -> dict[str, list[Failures]]:
+) -> dict[_Closed, list[Failures]]:
     """Sort the jobs that have failed, but have no open failure, by the reason for that."""
-    found: dict[str, list[Failures]] = {}
+    found: dict[_Closed, list[Failures]] = {}
     for job_id, total in failed.items():
         failures = Failures(state, history, job_id, total)
         found.setdefault(_why_closed(state, failures), []).append(failures)
-    return found
+    return {it: found[it] for it in _Closed if it in found}
 
 
-def _why_closed(state: ClusterState, failures: Failures) -> str:
+def _why_closed(state: ClusterState, failures: Failures) -> _Closed:
     job = state.jobs.get(failures.job_id)
     if job is None:
-        return "Deleted jobs and test runs"
+        return _Closed.DELETED
     success = state.result_of(job.id).succeeded_at
     if job.spec.heartbeat and not (success and success >= failures.total.last_failure_at):
-        return "Missed pings"
-    return "Recovered" if _has_recovered(state, failures) else "Failures in run groups"
+        return _Closed.MISSED_PINGS
+    return _Closed.RECOVERED if _has_recovered(state, failures) else _Closed.IN_GROUPS
 
 
 def _has_recovered(state: ClusterState, failures: Failures) -> bool:

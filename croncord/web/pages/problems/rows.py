@@ -132,15 +132,7 @@ class RowViews:
         fields = {**self._filters.fields, by: row.id, "acknowledged": "true" * is_acknowledged}
         details_path = address("/problems" if by == "row" else "/failures", fields)
         job = self._only_job(row, names)
-        if row.lead:
-            headline, remarks = self._problem_headline(row, row.lead), []
-        else:
-            first = await self.failure_view(row.failures[0])
-            path = job_path(job.name, job.id) if job else details_path
-            headline = _failure_headline(row, names, first, path)
-            remarks = _remarks(row, first)
-        if job and is_muted(self._state, job):
-            remarks.append("muted")
+        headline, remarks = await self._describe(row, names, job, details_path)
         active = {it.run.id: run_id for it in mine if (run_id := self._active_rerun(it))}
         return RowView(
             id=f"{'acknowledged' if is_acknowledged else 'problem'}-{row.id}",
@@ -161,6 +153,16 @@ class RowViews:
             gives_up=not is_acknowledged and self.gives_up(mine),
             acknowledged=self._acknowledged(row) if is_acknowledged else None,
         )
+
+    async def _describe(
+        self, row: ProblemRow, names: Sequence[str], job: Job | None, details_path: str
+    ) -> tuple[Headline, list[str]]:
+        muted = ["muted"] if job and is_muted(self._state, job) else []
+        if row.lead:
+            return self._problem_headline(row, row.lead), muted
+        first = await self.failure_view(row.failures[0])
+        path = job_path(job.name, job.id) if job else details_path
+        return _failure_headline(row, names, first, path), [*_remarks(row, first), *muted]
 
     async def failure_view(self, failure: CurrentFailure) -> FailureView:
         query = FailuresQuery(acknowledged=failure.entry.acknowledgment is not None)
