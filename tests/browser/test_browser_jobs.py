@@ -21,7 +21,7 @@ def button(page, name):
 async def create(watched, name, script, schedule="@manual"):
     page = watched.page
     await watched.go("/jobs")
-    await button(page, "New job").click()
+    await page.get_by_role("link", name="New job").click()
     await page.get_by_label("Name", exact=True).fill(name)
     await page.get_by_label("Script", exact=True).fill(script)
     await page.get_by_label("Schedule", exact=True).fill(schedule)
@@ -34,11 +34,16 @@ async def kill(page):
     await page.get_by_role("dialog").get_by_role("button", name="Kill").click()
 
 
+async def choose(page, item):
+    await button(page, "More actions").click()
+    await page.get_by_role("link", name=item, exact=True).click()
+
+
 async def delete(watched):
     page = watched.page
     watched.expect_status(404)  # the page may look once more while it is left
+    await choose(page, "Delete…")
     await button(page, "Delete").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
 
 
 async def logged(node, page, text):
@@ -111,14 +116,17 @@ async def test_create_watch_kill_and_delete_by_keys_alone(node_window):
     await expect(main).to_contain_text("Kill requested")
     await expect(main).to_contain_text("SIGTERM sent")
     await expect(main).to_contain_text("no processes remain")
-    await expect(page.locator(".head .badge")).to_have_text("Killed")
+    await expect(page.locator(".badge.state")).to_have_text("Killed")
     await expect(button(page, "Kill")).to_have_count(0)
     await tab_to(page, page.get_by_role("link", name="counting"))
     await keys.press("Enter")
     node_window.expect_status(404)  # the page may look once more while it is left
-    await tab_to(page, button(page, "Delete"))
+    await tab_to(page, button(page, "More actions"))
     await keys.press("Enter")
-    await tab_to(page, page.get_by_role("dialog").get_by_role("button", name="Delete"))
+    await tab_to(page, page.get_by_role("link", name="Delete…"))
+    await keys.press("Enter")
+    await expect(page).to_have_url(re.compile("/delete"))
+    await tab_to(page, button(page, "Delete"))
     await keys.press("Enter")
     await expect(page.get_by_text("Job counting deleted.")).to_be_visible()
     await expect(page.locator("main")).not_to_contain_text("Run now: counting")
@@ -137,8 +145,9 @@ async def test_create_watch_kill_and_delete_without_scripts(node_window, node):
     await kill(page)
     await expect(page.locator("main")).to_contain_text("Kill requested")
     await page.get_by_role("link", name="plain").click()
-    await button(page, "Pause").click()
-    await expect(page.get_by_text("Job plain paused")).to_be_visible()
+    await choose(page, "Pause…")
+    await page.get_by_role("button", name=re.compile("^Pause")).click()
+    await expect(page.get_by_text("Paused plain until")).to_be_visible()
     await button(page, "Resume").click()
     await delete(node_window)
     await expect(page.get_by_text("Job plain deleted.")).to_be_visible()
@@ -162,7 +171,7 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
     await expect(page.get_by_text("runs with /usr/bin/env python3")).to_be_visible()
     await button(page, "Save").click()
     await button(page, "Run now").click()
-    await expect(page.locator(".head .badge")).to_have_text("Succeeded")
+    await expect(page.locator(".badge.state")).to_have_text("Succeeded")
     log = page.get_by_role("log")
     await expect(log).to_contain_text("from a file True")
     await expect(log).to_contain_text("\ufffd\ufffd raw")
@@ -204,7 +213,7 @@ async def test_the_log_continues_while_its_node_restarts(node_window, node):
     numbers = [int(number) for number in re.findall(r"line (\d+)\n", await log.text_content())]
     assert numbers == list(range(1, len(numbers) + 1))
     await kill(page)
-    await expect(page.locator(".head .badge")).to_have_text("Killed")
+    await expect(page.locator(".badge.state")).to_have_text("Killed")
     node_window.forgive("ERR_CONNECTION_REFUSED", "ERR_INCOMPLETE_CHUNKED_ENCODING")
 
 

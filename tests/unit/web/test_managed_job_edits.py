@@ -88,7 +88,7 @@ async def test_form_keeps_its_input_and_the_page_shows_the_drift(page_client):
     review = await page_client.post("/jobs/a/edit/review", form, override="<fix>")
     assert 'type="hidden" name="override" value="&lt;fix&gt;"' in await review.text()
     assert (await page_client.post("/jobs/a/edit", form, override="<fix>")).status == 303
-    page = await page_client.text("/jobs/a")
+    page = await page_client.text("/jobs/a?tab=settings")
     check_html(page)
     for text in ("Drifted:", "&lt;fix&gt;", "+ echo typed", "0 3 1 1 *", ">c1<", "jobs/shop.toml"):
         assert text in page
@@ -97,13 +97,14 @@ async def test_form_keeps_its_input_and_the_page_shows_the_drift(page_client):
 
 
 @pytest.mark.parametrize(
-    ("page", "action"), [("/jobs/a", "delete"), ("/jobs/a/versions/1", "restore")]
+    ("page", "action"),
+    [("/jobs/a/delete", "/jobs/a/delete"), ("/jobs/a/versions/1", "/jobs/a/versions/1/restore")],
 )
 async def test_dialog_asks_for_a_reason(page_client, page, action):
     await page_client.sign_in("operator")
     assert re.search(r'name="override"[^>]* required', await page_client.text(page))
-    assert MANAGED in await refused(await page_client.post(f"{page}/{action}"), 409)
-    assert (await page_client.post(f"{page}/{action}", override="fix")).status == 303
+    assert MANAGED in await refused(await page_client.post(action), 409)
+    assert (await page_client.post(action, override="fix")).status == 303
 
 
 @pytest.mark.parametrize(

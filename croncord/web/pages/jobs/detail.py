@@ -18,6 +18,7 @@ from croncord.service.adoption_status import handover_text
 from croncord.service.autonomous.nodes import down_owners, with_unconfirmed
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import find_job
+from croncord.service.runs.retained import FINISHED
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.forms import form_of
@@ -86,7 +87,8 @@ class JobPage:
         state = services.replica.state
         stored = find_job(state, caller, job.id)
         past = await self._past(request, job.id, page)
-        has_runs = bool(past.runs or job.last_run or job.running)
+        was_trimmed = services.run_history.cutoffs.of(job.id, FINISHED) is not None
+        has_runs = bool(past.runs or job.last_run or job.running or was_trimmed)
         chosen = tabs(page, request.query, has_runs=has_runs, has_trends=past.runs > 1)
         context = {
             "job": job,

@@ -174,9 +174,9 @@ def _cause(it: RunView | AttemptView, run: RunView) -> str:
         verb = "Killed" if it.started_at else "Canceled"
         return f"{verb} by {format.person(run.kill.by)}" if run.kill and run.kill.by else verb
     if it.state == "succeeded":
-        return _capitalized(state_words(it.state, it.reason))
+        return format.capitalized(state_words(it.state, it.reason))
     if it.reason and it.state == "failed":
-        return _capitalized(format.reason_words(it.reason))
+        return format.capitalized(format.reason_words(it.reason))
     if it.reason:
         return f"{look(format.run_state(run)).word}: {format.reason_words(it.reason)}"
     return _exit(it)
@@ -195,11 +195,7 @@ def _exit(it: RunView | AttemptView) -> str:
     meaning = format.exit_words(it.exit_code, it.signal, it.image_digest)
     if it.exit_code:
         return f"Exit code {it.exit_code} ({meaning})" if meaning else f"Exit code {it.exit_code}"
-    return _capitalized(meaning) if it.signal else look(it.state).word
-
-
-def _capitalized(text: str) -> str:
-    return text[:1].upper() + text[1:]
+    return format.capitalized(meaning) if it.signal else look(it.state).word
 
 
 def time_left(run: RunView, typical: TypicalDuration | None, now: datetime) -> str:

@@ -94,14 +94,14 @@ def _pill(job: JobAnswer, found: Sequence[Entry]) -> Pill:
     """Return the job's state, or its problem if the state would look harmless."""
     state = job_state(job)
     own = Pill(look(state).word, look(state).tone, look(state).icon)
-    if not found or state == "running" or state in UNSUCCESSFUL_STATES:
+    if not found or state in UNSUCCESSFUL_STATES:
         return own
     first = found[0]
     if first.case is Case.NEEDS_APPROVAL:
         return Pill("Needs approval", first.tone, first.icon)
     if job.problems:
         return Pill(job.problems[0].label, "warn", "warning")
-    if first.problem and first.problem.kind == "failure" and state != "paused":
+    if first.problem and first.problem.kind == "failure" and state not in ("paused", "running"):
         word = "Earlier failure" if first.case is Case.EARLIER_FAILURE else first.problem.label
         return Pill(word, first.tone, first.icon)
     return own

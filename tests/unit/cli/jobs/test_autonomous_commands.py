@@ -368,9 +368,9 @@ async def test_pages_do_not_take_silence_for_a_failure(backend, page_client):
     await backend.services.jobs.patch(ADMIN, "dump", {"target": {"nodes": ["n1"]}})
     page = await page_client.text("/jobs/dump")
     assert "<code>croncord job reclaim dump</code>" in page
-    assert "No result" in page
+    assert "Lost: n2 has not reported the run" in page
     assert "Failed" not in page
-    assert "Run again" not in await page_client.text("/")
+    assert "Rerun" not in await page_client.text("/")
     run = await backend.services.jobs.run(ADMIN, "dump")
     assert "may be done twice" in await page_client.text(f"/runs/{run.id}")
 

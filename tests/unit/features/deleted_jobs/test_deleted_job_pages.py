@@ -38,7 +38,7 @@ async def delete_all(page_client):
 
 
 async def test_undo_is_offered_once_and_is_safe_to_repeat(backend, page_client):
-    assert "can be undone for 30 days" in await page_client.text("/jobs/a")
+    assert "can be undone for 30 days" in await page_client.text("/jobs/a/delete")
     await page_client.post("/jobs/a/delete")
     undo = form_with(await page_client.text("/jobs"), "Undo")
     assert RESTORE not in await page_client.text("/jobs")
@@ -100,7 +100,7 @@ async def test_no_undo_is_promised_during_an_upgrade(backend, page_client):
     question = await page_client.post("/jobs/bulk/delete", all="1")
     pages = [
         await question.text(),
-        await page_client.text("/jobs/a"),
+        await page_client.text("/jobs/a/delete"),
         await delete_all(page_client),
     ]
     assert [("cannot be undone" in it, RESTORE in it) for it in pages] == [(True, False)] * 3

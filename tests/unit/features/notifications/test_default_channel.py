@@ -62,8 +62,8 @@ async def test_the_job_page_names_the_channels_after_routing(page_client):
     await page_client.backend.job(name="etl-load")
 
     async def shown():
-        page = await page_client.text("/jobs/etl-load")
-        return re.search(r"<dt>Notifications</dt>\s*<dd>(.*?)</dd>", page, re.DOTALL)[1]
+        page = await page_client.text("/jobs/etl-load?tab=settings")
+        return re.search(r"<dt>Alerts</dt>\s*<dd>(.*?)</dd>", page, re.DOTALL)[1]
 
     assert "no channel" in await shown()
     await service.put_channel(

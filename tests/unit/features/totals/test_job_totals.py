@@ -92,7 +92,9 @@ async def test_calendar_shows_each_kind_of_day_and_leads_to_its_runs(page_client
     kept = row(job, start_of(today - 3 * DAY, ZONE), *GOOD)
     backend.run_history.put([kept])
     await page_client.sign_in("viewer")
-    paths = ("", "/days", f"/days/{today - 3 * DAY}")
+    moved = await page_client.get("/jobs/backup/days")
+    assert moved.headers["Location"] == "/jobs/backup?tab=year&view=table"
+    paths = ("?tab=year", "?tab=year&view=table", f"/days/{today - 3 * DAY}")
     page, table, day = [await page_client.text(f"/jobs/backup{it}") for it in paths]
     for text in (page, table, day):
         check_html(text)

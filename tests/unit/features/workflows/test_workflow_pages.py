@@ -257,14 +257,15 @@ async def test_a_large_workflow_states_its_limits_and_stays_small(backend, page_
 async def test_the_job_page_names_its_neighbors_and_what_prevents_deletion(backend, page_client):
     await diamond(backend)
     await page_client.sign_in()
-    text = await page(page_client, "/jobs/left")
+    text = await page(page_client, "/jobs/left?tab=settings")
     card = re.search(r'<h2 id="workflow">.*?</section>', text)[0]
     assert re.findall('href="(.*?)"', card) == ["/workflows/left", "/jobs/start", "/jobs/join"]
-    assert 'href="/jobs/join">join<' in re.search(r'<dialog id="delete".*?</dialog>', text)[0]
-    assert '/delete"' not in text
+    text = await page(page_client, "/jobs/left/delete")
+    assert 'href="/jobs/join">join<' in text
+    assert not re.search('action="[^"]*/delete"', text)
     assert "Job join depends on" in await (await page_client.post("/jobs/left/delete")).text()
     join = backend.replica.state.job_named("join")
-    assert f'/jobs/{join.id}/delete"' in await page(page_client, "/jobs/join")
+    assert f'/jobs/{join.id}/delete"' in await page(page_client, "/jobs/join/delete")
 
 
 async def test_an_upstream_job_named_like_a_page_has_no_dead_link(backend, page_client):

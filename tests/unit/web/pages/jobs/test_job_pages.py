@@ -236,7 +236,7 @@ async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(page_cl
     assert (tried.script, tried.environment) == ("echo '<new>'", {"DAYS": "7"})
     assert (await backend.services.jobs.get(ADMIN, "sweep")).version == 1
     await backend.launch(run.id)
-    assert '<span class="soft">test run</span>' in await page_client.text("/runs")
+    assert "test run" in await page_client.text("/runs")
     await backend.finish(run.id)
     assert "as a test run" in await page_client.text(f"/runs/{run.id}")
 
@@ -364,7 +364,7 @@ async def test_the_approval_card_shows_every_value_in_full_and_quoted(page_clien
     values = {"NOTE": f'rent"\nAMOUNT="10{" " * 600}\u202e', "AMOUNT": "99999"}
     run = await page_client.backend.run("pay", environment=values)
     await page_client.sign_in("operator")
-    card = (await page_client.text(f"/runs/{run.id}")).split('id="approval-title"')[1]
+    card = (await page_client.text(f"/runs/{run.id}")).split('aria-label="Status"')[1]
     card = html.unescape(card.partition("</section>")[0])
     assert f'>NOTE="rent\\"\\nAMOUNT=\\"10{" " * 600}\\u202e"<' in card
     assert '>AMOUNT="99999"<' in card
@@ -374,14 +374,14 @@ async def test_a_second_user_approves_a_run_on_its_page(page_client):
     await page_client.backend.job("load", approver="operator")
     runs = [(await page_client.backend.run("load")).id for _ in range(2)]
     await page_client.sign_in("operator")
-    assert (await page_client.text("/")).count("Waiting for your approval") == 2
+    assert (await page_client.text("/")).count("needs your approval") == 2
     page = await page_client.text(f"/runs/{runs[0]}")
     check_html(page)
     assert "A rejected run never starts." in page
     await page_client.post(f"/runs/{runs[0]}/approve")
     await page_client.post(f"/runs/{runs[1]}/refuse", note="not today")
-    assert "Waiting for" not in await page_client.text("/")
-    assert "not today" in await page_client.text(f"/runs/{runs[1]}")
+    assert "approval" not in await page_client.text("/")
+    assert "Not today" in await page_client.text(f"/runs/{runs[1]}")
     own = await page_client.post("/jobs/load/run")
     page = await page_client.text(own.headers["Location"])
     assert "Another operator with access to this job must approve the run." in page
@@ -395,19 +395,20 @@ async def test_a_group_is_killed_and_continued_from_a_run_page(page_client):
     assert "Kill group" in await page_client.text(run)
     await page_client.post(f"{run}/kill", group="true")
     assert not backend.replica.state.open_runs
-    assert "Continue group" in await page_client.text(run)
+    assert "Rerun group" in await page_client.text(run)
     await page_client.post(f"{run}/continue")
     assert len(backend.replica.state.open_runs) == 2
 
 
 async def test_a_rejected_dialog_shows_its_error_once_and_leads_back(page_client):
     await page_client.backend.job("backup")
+    run = f"/runs/{await page_client.backend.ran('backup')}"
     await page_client.sign_in()
     answer = await page_client.client.post(
-        "/jobs/backup/mute",
-        data={"csrf_token": page_client.csrf, "duration": "banana"},
-        headers={"Referer": str(page_client.client.make_url("/jobs/backup"))},
+        f"{run}/refuse",
+        data={"csrf_token": page_client.csrf},
+        headers={"Referer": str(page_client.client.make_url(run))},
     )
     page = await answer.text()
-    assert (answer.status, page.count("banana")) == (422, 1)
-    assert 'href="/jobs/backup">Go back' in page
+    assert (answer.status, page.count("does not require approval")) == (409, 1)
+    assert f'href="{run}">Go back' in page

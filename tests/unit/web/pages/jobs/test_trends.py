@@ -74,8 +74,8 @@ async def test_days_are_those_of_the_time_zone_also_after_a_clock_change(backend
 @pytest.mark.parametrize(
     ("retention", "words"),
     [
-        ({"runs": 4}, "(<code>retention.runs</code>) to about 30."),
-        ({"days": 4}, "<code>retention.days</code>"),
+        ({"runs": 4}, "raise “Runs to keep” to about 30."),
+        ({"days": 4}, "raise “Days to keep”"),
         ({"bytes": 4500}, "<code>retention.bytes</code>"),
         ({}, ""),
     ],
@@ -120,7 +120,7 @@ async def test_page_draws_metrics_as_text_and_a_live_refresh_reads_none(page_cli
     runs.append((3 * HOUR, 1, {"state": RunState.FAILED}))
     await job_with(backend, runs, now=backend.clock.now())
     await page_client.sign_in("viewer")
-    for query in ("", "?days=7", "?days=soon&metric=<i>"):
+    for query in ("?tab=trends", "?days=7", "?days=soon&metric=<i>"):
         page = await page_client.text(f"/jobs/backup{query}")
         check_html(page)
         assert "<code>&lt;b&gt;rows</code>" in page
@@ -131,7 +131,7 @@ async def test_page_draws_metrics_as_text_and_a_live_refresh_reads_none(page_cli
     monkeypatch.delattr(service, "_newest_first")
     headers["X-Croncord-Zone"] = "UTC"
     refresh = await page_client.get("/jobs/backup?days=7", headers=headers)
-    assert (refresh.status, "Trends" in await refresh.text()) == (200, False)
+    assert (refresh.status, "Run duration" in await refresh.text()) == (200, False)
 
 
 async def test_job_without_history_has_no_charts(page_client):

@@ -16,11 +16,10 @@ async def test_a_rerun_shows_when_it_was_requested():
         original = await backend.ran(state="failed")
         await backend.clock.advance(26 * 3600)
         await pages.sign_in()
-        assert "erun" not in words(await pages.text(f"/runs/{original}"))
+        assert "rerun of" not in words(await pages.text(f"/runs/{original}"))
         rerun = (await pages.post(f"/runs/{original}/rerun")).headers["Location"]
         page, now = await pages.text(rerun), backend.clock.now()
         check_html(page)
-        requested = f"requested {now:%a} {now.day} {now:%b %H:%M}"
-        assert f'Rerun of <a href="/runs/{original}">an earlier run</a>' in page
-        assert requested in words(page)
-        assert f"rerun {requested} UTC by the-admin" in words(await pages.text("/runs"))
+        assert f'a rerun of <a href="/runs/{original}">an earlier run</a>' in page
+        assert f"requested today {now:%H:%M}" in words(page)
+        assert f"rerun today {now:%H:%M} by the-admin" in words(await pages.text("/runs"))

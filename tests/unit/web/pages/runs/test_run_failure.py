@@ -1,6 +1,5 @@
 """The page of a failed run starts with its cause and its history."""
 
-import html
 import re
 from datetime import UTC, datetime, timedelta
 from unittest import mock
@@ -19,7 +18,8 @@ from croncord.service.runs.context import RunContextService
 from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN, OPERATOR, STDERR, VIEWER
 from tests.support.builders import vitals
-from tests.support.web.page_client import check_html, open_pages
+from tests.support.web.page_client import open_pages
+from tests.support.web.status_card import card_of, words
 
 pytestmark = pytest.mark.heavy
 
@@ -41,11 +41,12 @@ async def page_client(backend):
 
 
 async def cause(page_client, path):
-    """Return the text of the failure card."""
-    page = await page_client.text(path)
-    check_html(page)
-    card = re.search(r'<section class="card failure.*?</section>', page, re.DOTALL)
-    return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", card[0])).split()) if card else ""
+    return (await card_of(page_client, path)).text
+
+
+async def before_and_after(page_client, run):
+    page = await page_client.text(f"/runs/{run.id}")
+    return words(re.search(r"Before and after</h2>(.*?)</section>", page)[1])
 
 
 async def launched(backend, name="backup"):
@@ -80,9 +81,8 @@ async def test_the_error_is_linked_to_its_line(page_client, backend):
     await backend.write(run, b"\x1b[31m<b>no route</b>\x1b[0m\n\n", stream=STDERR)
     await backend.write(run, b"cleanup\n" * 100 + b"bye")
     await backend.finish(run, "failed", error="<b>no route</b>", excerpt="cleanup\nbye")
-    assert (await cause(page_client, f"/runs/{run}")).startswith(
-        "Exit code 1 Show in logs <b>no route</b> Last success"
-    )
+    assert re.fullmatch("Exit code 1 .* <b>no route</b>", await cause(page_client, f"/runs/{run}"))
+    assert f'href="/runs/{run}?error=1#output"' in await page_client.text(f"/runs/{run}")
     page = await page_client.text(f"/runs/{run}?error=1")
     assert re.findall(r'hit"><a id=L(\d+)', page) == ["3001"]
 
@@ -90,14 +90,14 @@ async def test_the_error_is_linked_to_its_line(page_client, backend):
 @pytest.mark.parametrize(
     ("state", "fields", "log", "expected"),
     [
-        ("timed_out", {"error": "row 6"}, b"row 6", "Timeout exceeded Show in logs row 6"),
-        ("killed", {"excerpt": "1\n2"}, b"1\n2", "Show in logs Last log lines 1 2"),
-        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded Last success"),
+        ("timed_out", {"error": "row 6"}, b"row 6", "Timed out after .* row 6"),
+        ("killed", {"excerpt": "1\n2"}, b"1\n2", "Killed.* on n1."),
+        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded .*"),
         (
             "failed",
             {"reason": Reason.START_FAILED, "detail": "no user pg"},
             b"",
-            "started no user pg Last success",
+            ".* could not be started on n1. No user pg. .*",
         ),
     ],
     ids=["timeout", "kill", "memory", "start"],
@@ -107,14 +107,14 @@ async def test_causes(page_client, state, fields, log, expected):
     if log:
         await page_client.backend.write(run, log)
     await page_client.backend.finish(run, state, **fields)
-    assert expected in await cause(page_client, f"/runs/{run}")
+    assert re.fullmatch(expected, await cause(page_client, f"/runs/{run}"))
 
 
 async def test_unreachable_logs_fall_back_to_the_run_record(page_client, backend):
     (run,) = await history(backend, "F")
     with mock.patch.object(backend.logs, "read", side_effect=Unreachable("n2 is down")):
-        text = await cause(page_client, f"/runs/{run.id}")
-    assert "Last log lines error: the disk of the vault is full" in text
+        text = await cause(page_client,  f"/runs/{run.id}")
+    assert text.endswith("error: the disk of the vault is full")
 
 
 async def test_a_failed_attempt_is_shown_until_the_retry_ends(page_client, backend):
@@ -122,25 +122,25 @@ async def test_a_failed_attempt_is_shown_until_the_retry_ends(page_client, backe
     run = await launched(backend, "flaky")
     await backend.write(run, b"no route\n")
     await backend.finish(run, "failed", error="no route")
-    first = "Attempt 1: Exit code 1 Show in logs no route"
-    assert await cause(page_client, f"/runs/{run}") == first
+    first = re.compile("Attempt 1: Exit code 1 .* no route$")
+    assert first.search(await cause(page_client, f"/runs/{run}"))
     await backend.launch(run)
     await backend.finish(run, attempt=2)
-    assert await cause(page_client, f"/runs/{run}") == ""
-    assert await cause(page_client, f"/runs/{run}?attempt=1") == first
+    assert "Attempt" not in await cause(page_client, f"/runs/{run}")
+    assert first.search(await cause(page_client, f"/runs/{run}?attempt=1"))
 
 
 async def test_the_first_failure_and_the_last_success(page_client, backend):
     runs = await history(backend, "F.sTFF")
-    assert (await cause(page_client, f"/runs/{runs[4].id}")).endswith(
+    assert (await before_and_after(page_client, runs[4])).endswith(
         "Failing since Thu 1 Jan 03:00 UTC Last success Thu 1 Jan 01:00 UTC "
         "Job changes between that run and this one not changed"
     )
     page = await page_client.text(f"/runs/{runs[3].id}")
     links = re.findall(r'rel="(prev|next)" href="/runs/(\w+)"', page)
     assert links == [("prev", runs[1].id), ("next", runs[4].id)]
-    assert (await cause(page_client, f"/runs/{runs[0].id}")).endswith(
-        "full Previous success none in the retained history Later success Thu 1 Jan 01:00 UTC"
+    assert (await before_and_after(page_client, runs[0])).endswith(
+        "Previous success none in the retained history Later success Thu 1 Jan 01:00 UTC"
     )
 
 
@@ -149,7 +149,7 @@ async def test_changes_end_at_the_version_of_the_run(page_client, backend):
     await backend.services.jobs.patch(OPERATOR, "backup", {"script": "false\n"})
     await backend.services.jobs.patch(ADMIN, "backup", {"owner": "ops"})
     (run,) = await history(backend, "F", start=START + timedelta(days=1), job_version=2)
-    text = await cause(page_client, f"/runs/{run.id}")
+    text = await before_and_after(page_client, run)
     assert text.endswith("Script by bob Job edited after this run version 3 by ada")
     link = "/jobs/backup/versions/2?from=1"
     assert link in await page_client.text(f"/runs/{run.id}")
@@ -157,9 +157,9 @@ async def test_changes_end_at_the_version_of_the_run(page_client, backend):
     assert diff == ["− true", "+ false"]
     for number in range(20):
         await backend.services.jobs.patch(ADMIN, "backup", {"owner": str(number)})
-    assert "version 1 to 2 (no longer retained)" in await cause(page_client, f"/runs/{run.id}")
+    assert "version 1 to 2 (no longer retained)" in await before_and_after(page_client, run)
     await backend.services.jobs.delete(ADMIN, "backup")
-    assert "Failing since this run" in await cause(page_client, f"/runs/{run.id}")
+    assert "Failing since this run" in await before_and_after(page_client, run)
 
 
 async def test_changes_do_not_reveal_a_hidden_upstream_job(backend):
@@ -176,7 +176,7 @@ async def test_changes_do_not_reveal_a_hidden_upstream_job(backend):
 async def test_successes_on_other_nodes_do_not_count(page_client, backend):
     await history(backend, "....", "n1")
     runs = await history(backend, ".FFF", "n2")
-    text = await cause(page_client, f"/runs/{runs[2].id}")
+    text = await before_and_after(page_client, runs[2])
     assert "Failing on n2 since Thu 1 Jan 01:00 UTC Last success on n2 Thu 1 Jan 00:00" in text
     found = await context(backend, runs[2])
     assert (found.previous.id, found.next.id, found.next_success) == (runs[1].id, runs[3].id, None)
@@ -187,10 +187,10 @@ async def test_failures_before_a_pruned_success_do_not_count(page_client, backen
     old = await history(backend, "FF")
     await backend.run_history.delete([await backend.ran()])
     runs = await history(backend, "FF", start=datetime(2100, 1, 1, tzinfo=UTC))
-    text = await cause(page_client, f"/runs/{runs[1].id}")
+    text = await before_and_after(page_client, runs[1])
     assert "Failing since Fri 1 Jan 00:00 UTC or earlier" in text
     assert "(run no longer retained)" in text
-    assert "since" not in await cause(page_client, f"/runs/{old[1].id}")
+    assert "since" not in await before_and_after(page_client, old[1])
 
 
 async def test_a_successful_rerun_follows_the_failure(page_client, backend):
@@ -200,7 +200,7 @@ async def test_a_successful_rerun_follows_the_failure(page_client, backend):
     await backend.launch(rerun.id)
     await backend.finish(rerun.id)
     assert (await context(backend, failed)).next_success.id == rerun.id
-    assert "Was failing since this run" in await cause(page_client, f"/runs/{failed.id}")
+    assert "Was failing since this run" in await before_and_after(page_client, failed)
 
 
 async def test_a_year_of_history_is_not_scanned(backend):
@@ -220,12 +220,12 @@ async def test_closing_a_lost_run(page_client, backend):
     run = await launched(backend)
     await backend.lose(run)
     path = f"/runs/{run}"
-    assert "unavailable The result is unknown" in await cause(page_client, path)
+    assert (await cause(page_client, path)).startswith("Lost: n1 stopped responding. The result is unknown")
     assert "Close run" in await page_client.text(path)
     assert not backend.services.runs.may_resolve(VIEWER, run)
     assert (await page_client.post(f"{path}/resolve", state="killed")).status == 422
     assert (await page_client.post(f"{path}/resolve", state="failed", note="no dump")).status == 303
-    assert "Failed Resolved by user:the-admin: no dump" in await cause(page_client, path)
+    assert re.match("Failed.* Resolved by user:the-admin: no dump", await cause(page_client, path))
     assert "Close run" not in await page_client.text(path)
     assert (await page_client.post(f"{path}/resolve", state="succeeded")).status == 409
 
@@ -233,7 +233,7 @@ async def test_closing_a_lost_run(page_client, backend):
 async def test_the_job_page_shows_a_failure_until_the_job_recovers(page_client, backend):
     run = await launched(backend)
     await backend.finish(run, "failed", excerpt="\x1b[31mdisk full\n")
-    assert (await cause(page_client, "/jobs/backup")).endswith("on n1 disk full")
+    assert (await cause(page_client, "/jobs/backup")).endswith(". disk full")
     await backend.ran()
     assert await cause(page_client, "/jobs/backup") == ""
 
@@ -261,9 +261,9 @@ async def test_a_command_that_cannot_run_shows_the_execution_context(
 ):
     execution = Execution(user="pg", directory="/srv", path="/bin")
     (run,) = await history(backend, "F", exit_code=exit_code, execution=execution)
-    text = await cause(page_client, f"/runs/{run.id}")
+    text = await cause(page_client,  f"/runs/{run.id}")
     assert ("User pg Directory /srv Interpreter /bin/bash PATH /bin" in text) is is_shown
-    assert ("Edit job" in text) is is_shown
+    assert ("environment of your login shell" in text) is is_shown
     assert "<code>/srv</code>" in await page_client.text(f"/runs/{run.id}")
 
 

@@ -42,27 +42,25 @@ async def test_superseded_run_acknowledges_and_mutes_its_job(backend, page_clien
     await submit(page_client, path, "/jobs/a/unmute")
 
 
-async def test_jobs_with_the_same_error_are_named_and_rerun(backend, page_client):
+async def test_jobs_with_the_same_error_are_counted_and_rerun(backend, page_client):
     await page_client.sign_in()
     await fail(backend, "a", "b", "c")
     await fail(backend, "d", error="no space left on device")
     for path in ("/jobs/a", f"/runs/{await newest_failure(backend, 'a')}"):
-        named = re.search("2 other jobs failed(.*?)</p>", await page_client.text(path), re.DOTALL)
-        assert re.findall(r">(\w)</a>", named[1]) == ["c", "b"]
+        link = re.search('href="([^"]+)">2 other jobs</a>', await page_client.text(path))[1]
     assert "same error" not in await page_client.text("/jobs/d")
-    await submit(page_client, path, "/failures/rerun")
+    await submit(page_client, link, "/failures/rerun")
     assert [it.job for it in active(backend)] == ["a", "b", "c"]
 
 
-async def test_hidden_jobs_are_neither_named_nor_counted(backend):
+async def test_hidden_jobs_are_not_counted(backend):
     await fail(backend, "a", "b", tags=["team"])
     await fail(backend, "hidden")
     run_id = await newest_failure(backend, "a")
     run = backend.services.runs.row(backend.replica.state, ADMIN, run_id)
     reader = Caller("vera", "viewer", "", grants=(Grant(role="viewer", tags=("team",)),))
     same = await same_error(backend.services, reader, run)
-    assert [it.job.name for it in same.named] == ["b"]
-    assert (same.jobs, same.group.runs, same.group.may_change) == (1, 2, False)
+    assert same.jobs == 1
 
 
 @pytest.mark.parametrize(
