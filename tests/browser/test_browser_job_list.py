@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.backend.services import ADMIN
 from tests.support.web.browser_window import expect
 from tests.support.web.page_steps import player
 
@@ -85,7 +86,7 @@ async def test_row_menu_pauses_and_resumes_a_job_and_returns_to_the_filtered_lis
     row, menu = page.locator("tbody tr"), page.get_by_role("button", name="More actions: crm-sync")
     await menu.click()
     await row.get_by_role("button", name="Pause…").click()
-    await page.get_by_role("button", name="Pause job").click()
+    await page.get_by_role("button", name="Pause", exact=True).click()
     await expect(row.get_by_role("img", name="Paused")).to_be_visible()
     await menu.click()
     await row.get_by_role("button", name="Resume").click()
@@ -103,3 +104,18 @@ async def test_phone_shows_kill_and_can_select_jobs(desk_window):
     await expect(box).to_have_css("opacity", "0")
     await page.get_by_label("Select", exact=True).check()
     await expect(box).to_have_css("opacity", "1")
+
+
+async def test_live_updates_keep_the_selection_and_an_open_menu(desk_window, backend):
+    page = desk_window.page
+    await desk_window.go("/jobs")
+    await expect(page.locator("html[data-ready]")).to_be_attached()
+    await page.get_by_label("Search jobs").fill("crm")
+    await expect(page.get_by_role("button", name="All 1", exact=True)).to_be_visible()
+    row = page.locator("tbody tr")
+    await row.get_by_role("checkbox").check()
+    await row.get_by_role("button", name="More actions").click()
+    await backend.services.jobs.patch(ADMIN, "crm-sync", {"tags": ["renamed"]})
+    await expect(row).to_contain_text("renamed")
+    await expect(row.get_by_role("checkbox")).to_be_checked()
+    await expect(row.get_by_role("link", name="Edit")).to_be_visible()
