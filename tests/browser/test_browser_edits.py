@@ -1,12 +1,14 @@
 """Review, bulk actions and spreading, as a person does them."""
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.web.browser_window import expect
+from tests.support.web.every_field import VARIANTS, save_variant
 from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
@@ -135,3 +137,16 @@ async def save_with(window, path, field):
     await window.page.locator(f'[name="{field}"]').evaluate("it => it.value = 'changed'")
     async with window.page.expect_navigation():
         await button(window.page, "Save").click()
+
+
+@pytest.mark.parametrize("definition", VARIANTS)
+@pytest.mark.parametrize("desk_window", [{}, NO_SCRIPTS], indirect=True, ids=["js", "no-js"])
+async def test_an_edit_changes_no_other_field(desk_window, backend, definition):
+    page, jobs = desk_window.page, backend.replica.state.jobs
+    job = await save_variant(backend, definition)
+    before = jobs[job.id].spec
+    await desk_window.go(f"/jobs/{job.id}/edit")
+    await page.get_by_label("Name", exact=True).fill("renamed")
+    async with page.expect_navigation():
+        await button(page, "Save").click()
+    assert jobs[job.id].spec == replace(before, name="renamed")

@@ -385,6 +385,7 @@ SEARCHES = {
     "workdays": "business_days.calendars",
     "overlap": "overlap",
     "tag": "tags",
+    "nodes": "target.nodes",
     "user": "user",
     "secret": "secrets",
     "backoff": "retries.backoff",
@@ -424,6 +425,14 @@ async def test_the_settings_are_browsed_with_the_keyboard(desk_window):
     for key in ("ArrowDown",) * 4 + ("ArrowUp", "Enter"):
         await search.press(key)
     await expect(page.get_by_label("Description", exact=True)).to_be_focused()
+
+
+async def test_add_a_setting_is_on_the_first_screen_of_a_long_form(desk_window):
+    await desk_window.go("/jobs/resting/edit")
+    search = desk_window.page.get_by_role("combobox", name="Add a setting")
+    await expect(search).to_be_in_viewport(ratio=1)
+    await add_setting(desk_window.page, "Parameters")
+    await expect(desk_window.page.locator(":focus")).to_have_text("Parameter 1: CUSTOMER")
 
 
 async def test_an_error_shows_and_focuses_its_setting(desk_window):
@@ -544,6 +553,7 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     await page.keyboard.press("Enter")
     await page.keyboard.press("Enter")
     await page.get_by_label("Condition", exact=True).select_option("fails")
+    await page.get_by_text("Parameter 1:").click()
     parameter = page.get_by_role("group", name="Parameter 1")
     await expect(parameter.get_by_label("Choices")).to_be_hidden()
     await parameter.get_by_label("Type").select_option("Choice")

@@ -31,9 +31,12 @@ async def test_the_form_returns_a_ping_url_and_no_page_offers_a_run(desk_window,
     await page.get_by_role("link", name="Go to the job").click()
     await expect(page.get_by_text("Ping due")).to_be_visible()
     await expect(page.get_by_text("Run now")).to_have_count(0)
-    await page.locator("a.big").click()
-    await expect(page.get_by_role("heading", name="Exit code 3")).to_be_visible()
-    await expect(page.get_by_text("Run again")).to_have_count(0)
+    await expect(page.get_by_text("Rerun")).to_have_count(0)
+    status = page.get_by_role("region", name="Status")
+    await status.get_by_role("link", name="Logs").click()
+    await page.wait_for_url("**/runs/*")
+    await expect(status).to_contain_text("Exit code 3")
+    await expect(page.get_by_text("Rerun")).to_have_count(0)
 
 
 async def test_a_heartbeat_ticks_its_alert_which_can_be_turned_off_again(desk_window, backend):

@@ -1,7 +1,7 @@
 // "Add a setting": a search over the settings of the job form. All of their controls are in the
 // form from the start. Adding one only moves it from the hidden list to the settings in use.
 
-const CONTROLS = "input:not([type=hidden]), select, textarea, button";
+const CONTROLS = "input:not([type=hidden]), select, textarea, button, details:not([open]) > summary";
 
 const wordsOf = (text) => text.toLowerCase().match(/[\p{L}\d]+/gu) ?? [];
 const stem = (word) => (word.length > 3 ? word.replace(/s$/, "") : word);
@@ -22,7 +22,7 @@ export function focusField(element) {
   const candidates = [element, ...element.querySelectorAll(CONTROLS), ...setting.querySelectorAll(CONTROLS)];
   const control = candidates.find(isUsable) ?? Object.assign(setting, { tabIndex: -1 });
   control.focus({ preventScroll: true });
-  control.scrollIntoView({ block: "nearest" });
+  for (const it of [setting, control]) it.scrollIntoView({ block: "nearest" });
 }
 
 /** Rank a setting: its title counts more than its names and labels, and those more than its help. */
@@ -31,14 +31,15 @@ function score(setting, query) {
   const tiers = [title, `${words} ${textsOf(setting, "label, legend")}`, heading, textsOf(setting, ".hint, option")].map(wordsOf);
   const ranks = query.map((word) => tiers.findIndex((it) => beginsAny(it, word)));
   const found = ranks.filter((it) => it >= 0);
-  return { missing: query.length - found.length, rank: found.reduce((sum, it) => sum + it, 0) };
+  return { missing: query.length - found.length, rank: found.reduce((sum, it) => sum + it, 0), length: tiers[0].length };
 }
 
-/** Return the settings that match the most words of the query, the best first. */
+/** Return the settings that match the most words of the query, the best first, and then the shortest title. */
 function search(settings, query) {
   const scored = settings.map((setting) => ({ setting, ...score(setting, query) }));
   const fewest = Math.min(query.length - 1, ...scored.map((it) => it.missing));
-  return scored.filter((it) => it.missing === fewest).sort((a, b) => a.rank - b.rank).map((it) => it.setting);
+  const best = scored.filter((it) => it.missing === fewest);
+  return best.sort((a, b) => a.rank - b.rank || a.length - b.length).map((it) => it.setting);
 }
 
 /** Return the field whose label the query names, or else the whole setting. */
@@ -114,6 +115,7 @@ function startFinder(form) {
 
   function close() {
     [list.hidden, input.ariaExpanded, status.textContent, options] = [true, false, "", []];
+    list.replaceChildren();
     activate(-1);
   }
 
@@ -136,6 +138,10 @@ export function startSettings(form) {
   const fieldAt = (link) => link && document.getElementById(link.hash.slice(1));
   startFinder(form);
   form.addEventListener("croncord:restored", ({ target }) => reveal(target));
+  form.addEventListener("click", ({ target }) => {
+    const details = target.closest("summary")?.parentElement;
+    if (details) requestAnimationFrame(() => details.scrollIntoView({ block: "nearest" })); // from behind the buttons
+  });
   form.addEventListener("invalid", ({ target }) => reveal(target), true);
   document.addEventListener("click", (event) => {
     const field = fieldAt(event.target.closest?.('a[href^="#f-"]'));

@@ -8,14 +8,16 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.jobs.field_table import FIELDS
+from croncord.domain.jobs.field_table import FIELDS, value_of
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
+from croncord.service.jobs.views import spec_json
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.jobs.form_parts.search_words import SYNONYMS
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.servers.url_target import run_script, url_target
+from tests.support.web.every_field import VARIANTS, save_variant
 from tests.support.web.page_client import check_html, refused
 
 pytestmark = pytest.mark.heavy
@@ -413,6 +415,36 @@ async def test_untouched_fields_keep_their_exact_values(admin):
     form["script"] = re.sub("[\r\n]", "\r\n", form["script"])
     assert (await admin.post(path, form)).status == 303
     assert saved(admin, "app-1.0") == before
+
+
+@pytest.mark.parametrize("definition", VARIANTS)
+@pytest.mark.parametrize("is_reviewed", [False, True])
+async def test_an_edit_changes_no_other_field(admin, definition, is_reviewed):
+    job = await save_variant(admin.backend, definition)
+    before, path = saved(admin, job.name), f"/jobs/{job.id}/edit"
+    form = await form_at(admin, path) | {"owner": "someone else"}
+    if is_reviewed:
+        form = FormFields(await (await admin.post(f"{path}/review", form)).text()).values
+    assert (await admin.post(path, form)).status == 303
+    assert saved(admin, job.name) == replace(before, owner="someone else")
+
+
+@pytest.mark.parametrize("definition", VARIANTS)
+async def test_no_field_in_use_is_behind_add_a_setting(admin, definition):
+    job = await save_variant(admin.backend, definition)
+    page, fields = await admin.text(f"/jobs/{job.id}/edit"), spec_json(saved(admin, job.name))
+    offered = page[page.index('id="more-settings"') :]
+    changed = {it.name for it in FIELDS if value_of(fields, it.name) != value_of({}, it.name)}
+    for name in changed - {"target.nodes"}:  # “Run on” shows a single node
+        assert f'id="f-{re.sub("[._]", "-", name)}"' not in offered, name
+
+
+async def test_a_parameter_is_one_line_unless_there_is_an_error(admin):
+    await admin.backend.job(parameters=[{"name": "REGION"}])
+    page = await admin.text(EDIT)
+    assert re.search(r'"entry parameter">\s*<summary>Parameter 1: <code>REGION', page)
+    form = FormFields(page).values | {"parameters.0.pattern": "("}
+    assert '"entry parameter" open>' in await refused(await admin.post(EDIT, form))
 
 
 async def test_a_job_becomes_a_heartbeat_job_and_gets_a_script_again(admin):
