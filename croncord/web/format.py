@@ -356,7 +356,8 @@ def run_status(run: RunView) -> str:
         return ""
     if state == "failed":
         return capitalized(reason_words(run.reason) or _exit_status(run))
-    cause = " · ".join(filter(None, (run_cause(run), run.wait and run.wait.summary)))
+    wait = run.wait.summary if run.wait else ""
+    cause = " · ".join(filter(None, (run_cause(run), wait)))
     return f"{look(state).word}: {cause}" if cause else look(state).word
 
 

@@ -87,7 +87,8 @@ def sample_jobs() -> dict[str, JobSpec]:
         }
         for records, schedule in _CRM_SCHEDULES.items()
     ]
-    return {fields["name"]: read_job(fields) for fields in (*tomllib.loads(text)["jobs"], *crm)}
+    specs = map(read_job, (*tomllib.loads(text)["jobs"], *crm))
+    return {spec.name: spec for spec in specs}
 
 
 class History:

@@ -18,7 +18,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.implements import implements
-from croncord.service.jobs.references import job_names_by
+from croncord.service.job_references import job_names_by
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc

@@ -50,7 +50,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
-from croncord.service.jobs.references import job_names_by
+from croncord.service.job_references import job_names_by
 from croncord.service.lookup import find_job
 from croncord.service.paging import page
 from croncord.service.problems.of_channels import channel_problem

@@ -21,7 +21,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_tags
 from croncord.service.implements import implements
-from croncord.service.jobs.references import job_names_by
+from croncord.service.job_references import job_names_by
 from croncord.service.lookup import may_use_secret
 from croncord.state.secrets import DeleteSecret, PutSecret
 

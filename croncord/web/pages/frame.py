@@ -319,6 +319,7 @@ class Frame:
                 name, retention_limits(self.services.replica.state).by_field()[name]
             ),
             "feature_level": self.services.replica.state.level,
+            "has_timed_pauses": self.services.replica.state.has(Rule.TIMED_PAUSES),
             "may_silence": self.services.replica.state.has(Rule.ACKNOWLEDGED_WORK_STAYS),
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "main_menu": MENU,

@@ -6,7 +6,7 @@ from urllib.parse import quote
 from aiohttp import web
 
 from croncord.domain.model import Job
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.service.lookup import DeletedJobs
 from croncord.web.app_keys import is_refresh
 from croncord.web.bodies.budget import NoRoom
@@ -39,10 +39,11 @@ async def render_error(request: web.Request, problem: ProblemDetails) -> web.Str
             )
         return see_other(sign_in)
     again = await _fields_to_resubmit(request) if problem.status in {503, 504} else None
+    is_rejected = bool(problem.errors) or problem.status == Conflict.status
     context = {
         "problem": problem,
         "again": again,
-        "back": _page_of_form(request) if problem.errors and request.method == "POST" else "",
+        "back": _page_of_form(request) if is_rejected and request.method == "POST" else "",
         "deleted": _deleted_job(frame, request) if problem.status == NotFound.status else None,
         "is_form": request.method == "POST",
         "is_refresh": is_refresh(request),

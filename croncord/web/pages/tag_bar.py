@@ -46,7 +46,7 @@ class TagLink(NamedTuple):
         return look(self.state).tone if self.is_failing else "mute"
 
     @property
-    def count(self) -> str:
+    def tally(self) -> str:
         """The number of jobs, with those that need attention: `1 of 4 failed`."""
         tag = self.tag.shown
         if not self.is_failing:

@@ -151,7 +151,7 @@ class JobEditor:
                 "tags": upstream[0].tags,
                 "timezone": upstream[0].timezone,
             }
-        typed = typed_from_job({**fields, "name": "", "version": ""})
+        typed = typed_from_job({**fields, "id": "", "name": "", "version": ""})
         is_prefilled = bool(upstream) or "from" in query
         typed.values["next"] = query.get("next", "")
         if not is_prefilled:

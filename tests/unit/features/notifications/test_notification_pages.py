@@ -193,9 +193,9 @@ async def test_the_editor_of_a_job_has_it_all(page_client):
     assert spec.expect_within_seconds == 26 * 3600
     assert (spec.notify.channels, spec.notify.on) == (("chat",), ("failure", "late", "too_long"))
     assert spec.notify.too_long_seconds == 600
-    page = await page_client.text("/jobs/backup")
+    page = await page_client.text("/jobs/backup/edit")
     check_html(page)
-    assert "if no run succeeds for" in page
+    assert "if no run succeeds for 1 d 2 h" in page
     form = [pair for pair in form if not pair[0].startswith(("notify", "expect", "version"))]
     form += [("expect_within_seconds", ""), ("notify.too_long_seconds", ""), ("version", "2")]
     assert (await page_client.post("/jobs/backup/edit", form)).status == 303
@@ -228,7 +228,7 @@ async def test_every_user_sees_the_delivery_history_with_each_attempt(backend, r
     await backend.do(command)
     async with open_pages(backend) as page_client:
         await page_client.sign_in(role)
-        for page in (HERE, f"{HERE}?job=%3Cb%3Ejob", "/jobs/%3Cb%3Ejob"):
+        for page in (HERE, f"{HERE}?job=%3Cb%3Ejob", "/jobs/%3Cb%3Ejob?tab=settings"):
             text = await page_client.text(page)
             check_html(text)
             assert "&lt;b&gt;job failed (exit code 1)" in text, page

@@ -183,7 +183,8 @@ async def test_a_workflow_is_run_and_retried_from_its_page(backend, page_client)
     assert (await page_client.post(retry, next=path)).headers["Location"] == path
     await drain(backend)
     assert "waited 5 s for left" in await page(page_client, path)
-    assert "4 of 4 steps succeeded" in await page(page_client, "/workflows?tag=eu&tag=data")
+    assert "4 of 4 steps succeeded" in await page(page_client, path)
+    assert 'aria-label="Succeeded"' in await page(page_client, "/workflows?tag=eu&tag=data")
 
 
 async def test_the_timeline_shows_the_wait_of_a_join(backend):
@@ -248,10 +249,11 @@ async def test_a_large_workflow_states_its_limits_and_stays_small(backend, page_
     text = await (await page_client.get("/workflows/start")).text()
     assert "nearest 100 of 105 steps" in text
     assert "Showing 15 of 105 rows" in text
-    assert "Showing 15 of 105 steps" in text
-    assert f'<th scope="row">{last.name}</th>' in text
-    assert f"Retry from here: {last.name}" in text
-    assert len(text.encode()) < 150_000
+    assert f"Rerun: {last.name}" in text
+    grid = await (await page_client.get("/workflows/start?tab=runs")).text()
+    assert "Showing 15 of 105 steps" in grid
+    assert f'<th scope="row">{last.name}</th>' in grid
+    assert max(len(text.encode()), len(grid.encode())) < 150_000
 
 
 async def test_the_job_page_names_its_neighbors_and_what_prevents_deletion(backend, page_client):
@@ -322,9 +324,9 @@ async def test_a_step_skipped_for_a_lost_run_needs_attention_after_that_run_succ
     await page_client.post(f"/runs/{run.id}/resolve", state="succeeded")
     assert await failing() == [("load", "skipped")]
     overview = await page(page_client, "/")
-    assert "1 job needs attention" in overview
-    (retry,) = re.findall(r'action="(/runs/\w+/continue)"', overview)
-    await page_client.post(retry)
+    assert "load was skipped" in overview
+    (form,) = re.findall(r'action="/failures/rerun".*?</form>', overview)
+    await page_client.post("/failures/rerun", re.findall(r'name="(\w+)" value="(.*?)"', form))
     await drain(backend)
     assert await failing() == []
     assert (await workflow(backend)).status.summary == "3 of 3 steps succeeded"
@@ -352,6 +354,6 @@ async def test_retry_is_beside_the_error_and_the_newest_run_is_last(page_client,
     for path in ("/workflows/start", f"/flows/{run.id}"):
         above_graph = (await page_client.text(path)).partition('id="picture"')[0]
         assert len(retry_actions(above_graph.partition("Stopped at")[2])) == 1
-    for path in ("/workflows", "/workflows/start"):
+    for path in ("/workflows", "/workflows/start?tab=runs"):
         text = await page_client.text(path)
         assert re.findall(r'wf-cell t-(\w+)" href="[^"]+\?run=', text) == ["ok", "bad"]

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from croncord.web.charts import Quorum
 from tests.support.web.page_client import on_one_line
 
 pytestmark = pytest.mark.heavy
@@ -80,9 +79,7 @@ async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(page_client
     assert "Kill this run?" in await page_client.text(f"/runs/{run.id}")
 
 
-async def test_the_overview_states_the_fault_tolerance_once(page_client):
+async def test_only_the_cluster_tab_states_the_fault_tolerance(page_client):
     await page_client.sign_in()
-    page = await page_client.text("/")
-    assert page.count("tolerate") == 1
-    for voters in (1, 2):
-        assert Quorum(voters, voters).sentence not in page
+    assert "tolerate" not in await page_client.text("/")
+    assert "tolerate" in await page_client.text("/cluster")

@@ -64,7 +64,9 @@ async def test_the_business_date_is_shown_if_it_matters(
     run = await backend.services.jobs.run(ADMIN, "load", business_date=date)
     await page_client.sign_in()
     assert ("Business date" in await page_client.text(f"/runs/{run.id}")) == is_shown
-    assert ('<details class="field full" open>' in await page_client.text("/jobs/load/run")) == bool(fields)
+    assert (
+        '<details class="field full" open>' in await page_client.text("/jobs/load/run")
+    ) == bool(fields)
 
 
 async def test_the_business_date_is_shown_if_another_job_waits_for_it(page_client, backend):

@@ -59,8 +59,9 @@ def _outcomes(typed: Typed, events: Sequence[str]) -> Iterator[str]:
     streak = typed.get("notify.after_failures")
     limit, deadline = typed.get("notify.too_long_seconds"), typed.get("must_end_by")
     is_started_here = not typed.ticked("heartbeat")
+    fails = "fails" if streak in ("", "1") else f"fails {streak} times in a row"
     for event, applies, words in (
-        ("failure", True, "fails" if streak in ("", "1") else f"fails {streak} times in a row"),
+        ("failure", True, fails),
         ("lost", is_started_here, "is lost"),
         ("missed", is_started_here, "cannot start"),
         ("too_long", bool(limit), f"takes longer than {_period(limit)}"),

@@ -13,7 +13,7 @@ SYNONYMS: Final = MappingProxyType(
         "description": "notes comment runbook",
         "tags": "tag label category group team",
         "owner": "contact team responsible",
-        "timeout_seconds": "time limit maximum duration runtime kill hang",
+        "timeout_seconds": "limit maximum time duration runtime kill hang",
         "user": "run as account username root sudo uid",
         "environment": "env vars",
         "secrets": "password token credentials api key vault env",

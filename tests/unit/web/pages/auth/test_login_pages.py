@@ -154,7 +154,7 @@ async def test_a_viewer_sees_no_button_that_would_be_refused(page_client):
     for path in ("/", "/jobs", "/jobs/backup", f"/runs/{run.id}", "/nodes", "/cluster"):
         html = await page_client.text(path)
         buttons = set(re.findall(r"<button[^>]*>(?:<svg.*?</svg>)?([A-Za-z ]+)</button>", html))
-        assert buttons <= {*FRAME_BUTTONS, "Export"}, path
+        assert buttons <= {*FRAME_BUTTONS, "Export", "Deselect"}, path
     answer = await page_client.get("/jobs/new")
     assert answer.status == 403
     assert "requires the operator role" in await answer.text()

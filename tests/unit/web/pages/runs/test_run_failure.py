@@ -113,7 +113,7 @@ async def test_causes(page_client, state, fields, log, expected):
 async def test_unreachable_logs_fall_back_to_the_run_record(page_client, backend):
     (run,) = await history(backend, "F")
     with mock.patch.object(backend.logs, "read", side_effect=Unreachable("n2 is down")):
-        text = await cause(page_client,  f"/runs/{run.id}")
+        text = await cause(page_client, f"/runs/{run.id}")
     assert text.endswith("error: the disk of the vault is full")
 
 
@@ -220,7 +220,9 @@ async def test_closing_a_lost_run(page_client, backend):
     run = await launched(backend)
     await backend.lose(run)
     path = f"/runs/{run}"
-    assert (await cause(page_client, path)).startswith("Lost: n1 stopped responding. The result is unknown")
+    assert (await cause(page_client, path)).startswith(
+        "Lost: n1 stopped responding. The result is unknown"
+    )
     assert "Close run" in await page_client.text(path)
     assert not backend.services.runs.may_resolve(VIEWER, run)
     assert (await page_client.post(f"{path}/resolve", state="killed")).status == 422
@@ -261,7 +263,7 @@ async def test_a_command_that_cannot_run_shows_the_execution_context(
 ):
     execution = Execution(user="pg", directory="/srv", path="/bin")
     (run,) = await history(backend, "F", exit_code=exit_code, execution=execution)
-    text = await cause(page_client,  f"/runs/{run.id}")
+    text = await cause(page_client, f"/runs/{run.id}")
     assert ("User pg Directory /srv Interpreter /bin/bash PATH /bin" in text) is is_shown
     assert ("environment of your login shell" in text) is is_shown
     assert "<code>/srv</code>" in await page_client.text(f"/runs/{run.id}")
