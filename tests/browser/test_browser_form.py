@@ -12,6 +12,7 @@ from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.preferences import CommonRoutes
+from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.waiting import eventually
 from tests.support.web.browser_window import expect
@@ -471,6 +472,24 @@ async def test_run_on_and_the_nodes_follow_each_other(desk_window, backend):
         await button(page, "Save").click()
     target = backend.replica.state.job_named("crm-sync").spec.target
     assert (target.nodes, target.every_node) == ((), True)
+
+
+async def test_nodes_of_a_large_cluster_are_found_by_typing(desk_window, backend):
+    page, name = desk_window.page, "web-057.fra.shop.example"
+    crowd_of_nodes(backend, 60)
+    await desk_window.go("/jobs/crm-sync/edit")
+    await page.get_by_label("Run on", exact=True).select_option("Selected nodes…")
+    await page.keyboard.type("057")
+    await button(page, name).click()
+    async with page.expect_navigation():
+        await button(page, "Save").click()
+    assert backend.replica.state.job_named("crm-sync").spec.target.nodes == (name,)
+    await desk_window.go("/jobs/crm-sync/edit")
+    await expect(page.get_by_label("Run on", exact=True)).to_have_value(f"node:{name}")
+    await page.get_by_label("Run on", exact=True).select_option("Any node")
+    async with page.expect_navigation():
+        await button(page, "Save").click()
+    assert backend.replica.state.job_named("crm-sync").spec.target.nodes == ()
 
 
 async def test_the_sentence_about_alerts_follows_the_fields(desk_window, backend):

@@ -24,8 +24,8 @@ async def test_every_form_works(browser):
 async def test_a_run_group_is_created_killed_and_continued(browser):
     async with player(browser, fill, java_script_enabled=False) as person:
         await person.play(
-            "/jobs/new | fill Name: shops | fill Script: true | open Workflows and scheduling"
-            " | open Fan-out and rollout | fill Items: eu, us | fill Canary runs: 1 | press Save and run"
+            "/jobs/new | fill Name: shops | fill Script: true | add Items"
+            " | fill Items: eu, us | fill Canary runs: 1 | press Save and run"
             " | press Kill group | press Kill group | see 2 killed | press Continue group"
         )
         state = person.backend.replica.state

@@ -45,10 +45,10 @@ class Deleter:
         if not body.dry_run and self._is_repeated(body):
             deleted = DeletedJobs(state, caller)
             found = filter(None, (deleted.newest(ref) for ref in dict.fromkeys(body.jobs)))
-            return _result(state, [it.job for it in found], total=len(set(body.jobs)))
+            return _result(state, caller, [it.job for it in found], total=len(set(body.jobs)))
         plan = await self.plan(caller, body)
         require_none(plan.rejections, is_single=len(body.jobs) == 1)
-        return self.preview(plan) if body.dry_run else await self.commit(caller, plan)
+        return self.preview(caller, plan) if body.dry_run else await self.commit(caller, plan)
 
     async def plan(self, caller: Caller, body: ops.DeletionBody) -> DeletionPlan:
         """Check each deletion on top of the earlier ones. Call after a read. Raises NotFound."""
@@ -66,10 +66,10 @@ class Deleter:
                 rejections.append(Rejection(job, error))
         return DeletionPlan(body, jobs, rejections)
 
-    def preview(self, plan: DeletionPlan) -> ops.DeletionResult:
+    def preview(self, caller: Caller, plan: DeletionPlan) -> ops.DeletionResult:
         state, total = self._cluster.state, len(plan.jobs)
         kept = _fitting(plan.jobs) if state.has(Rule.JOB_IDENTITY) else 0
-        undo = undo_text(state, total, kept)
+        undo = undo_text(state, caller, plan.jobs, total, kept)
         if kept and _displaces_others(state, plan.jobs):
             undo += " The jobs that were deleted earliest are purged to make room."
         items = [_affected(state, job) for job in plan.jobs]
@@ -92,7 +92,7 @@ class Deleter:
         else:
             await commit_parts([[job] for job in plan.jobs], delete_one, "deleted")
         await unconfirmed_jobs(cluster, caller, [it.id for it in plan.jobs])
-        return _result(cluster.state, plan.jobs, total=len(plan.jobs))
+        return _result(cluster.state, caller, plan.jobs, total=len(plan.jobs))
 
     def _is_batch(self, body: ops.DeletionBody) -> bool:
         return len(body.jobs) > 1 and self._cluster.state.has(Rule.ATOMIC_PLANS)
@@ -103,15 +103,22 @@ class Deleter:
         return self._cluster.original_outcome(DeleteJob) is not None
 
 
-def undo_text(state: ClusterState, total: int, kept: int) -> str:
+def undo_text(
+    state: ClusterState, caller: Caller, jobs: Sequence[Job], total: int, kept: int
+) -> str:
     """Say whether a deletion of `total` jobs can be undone, if the cluster keeps `kept` of them."""
     if not state.has(Rule.JOB_IDENTITY):
         return (
             "The deletion cannot be undone, because the cluster keeps deleted jobs only after "
             "its upgrade is finished."
         )
-    if kept == total:
+    if kept == total and all(caller.may_define(it.spec) for it in jobs):
         return f"The deletion can be undone for {KEPT_FOR.days} days."
+    if kept == total:
+        return (
+            f"An admin can undo the deletion for {KEPT_FOR.days} days. You cannot, because your "
+            f"grants do not allow the Unix user or the nodes of {'the' if total == 1 else 'every'} job."
+        )
     return (
         f"The deletion of {count(total - kept, 'job')} cannot be undone, because the cluster keeps "
         f"at most {DELETED_JOBS_MAX:,} deleted jobs with "
@@ -147,13 +154,15 @@ def _displaces_others(state: ClusterState, jobs: Sequence[Job]) -> bool:
     return bool(earlier) and _fitting([*earlier, *jobs]) < len(earlier) + len(jobs)
 
 
-def _result(state: ClusterState, jobs: Sequence[Job], *, total: int) -> ops.DeletionResult:
+def _result(
+    state: ClusterState, caller: Caller, jobs: Sequence[Job], *, total: int
+) -> ops.DeletionResult:
     kept = [it for job in jobs if (it := state.deleted_jobs.get(job.id))]
     return ops.DeletionResult(
         items=[_affected(state, job) for job in jobs],
         deletion=kept[0].deletion if kept else None,
         restorable=len(kept),
-        undo=undo_text(state, total, len(kept)),
+        undo=undo_text(state, caller, jobs, total, len(kept)),
     )
 
 

@@ -58,13 +58,14 @@ class DeletionPages:
         caller.require_job("edit", job.tags)
         state, origin = services.replica.state, request.query.get("next", "")
         dependents, has_hidden = services.jobs.checks.blocking_dependents(caller, job.id)
+        stored = find_job(state, caller, job.id)
         context = {
             "job": job,
             "dependents": dependents,
             "has_hidden_dependents": has_hidden,
-            "contact_warnings": [*contact_warnings(state, find_job(state, caller, job.id))],
+            "contact_warnings": [*contact_warnings(state, stored)],
             "warning": await self._frame.slot(request, DELETION_WARNING, [job]),
-            "undo": undo_text(state, 1, 1),
+            "undo": undo_text(state, caller, [stored], 1, 1),
             "back": local_path(origin, job_path(job.name, job.id)),
             "afterward": local_path(origin, "/jobs"),
         }
@@ -102,7 +103,7 @@ class DeletionPages:
             note = f"{count(len(jobs), 'job was', 'jobs were')} deleted. {result.undo}"
             note = await with_unconfirmed(note, services.state_client, caller, body.jobs)
             return see_other(selection.back, note, undo=result.deletion or "")
-        undo = self._deleter.preview(plan).undo
+        undo = self._deleter.preview(caller, plan).undo
         context = {
             "action": {"verb": "Delete", "warning": f"{_CONSEQUENCES} {undo}"},
             "warning": await self._frame.slot(request, DELETION_WARNING, jobs),

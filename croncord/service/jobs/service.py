@@ -148,8 +148,10 @@ class JobService:
         elif field == "secrets":
             usable = (it.name for it in state.secrets.values() if may_use_secret(caller, it))
             names = [name for name in usable if part in name.casefold()]
+        elif field == "target.nodes":
+            names = [name for name in state.nodes if part in name.casefold()]
         else:
-            raise Invalid([FieldError("field", "must be after, tags or secrets")])
+            raise Invalid([FieldError("field", "must be after, tags, secrets or target.nodes")])
         return sorted(names, key=lambda name: (not name.casefold().startswith(part), name))
 
     async def create(self, caller: Caller, fields: Json) -> JobAnswer:

@@ -1,7 +1,7 @@
 // The job form: live preview, choice of nodes, script upload and test runs.
 
 import { debounce, parseHtml, urlFor } from "./ask.js";
-import { unquote } from "./field-text.js";
+import { entries, unquote } from "./field-text.js";
 import { startJobFile } from "./job-file.js";
 import { setValue, startPickers } from "./job-pickers.js";
 import { focusField, reveal, startSettings } from "./job-settings.js";
@@ -79,22 +79,24 @@ function startAlerts(form) {
   });
 }
 
-// "Run on" is a shortcut to the checkboxes of the setting "Nodes".
+// "Run on" is a shortcut to the setting "Nodes", which has checkboxes, or in a large cluster one text field.
 function startRunOn(form) {
   const { run_on: choice, "target.every_node": every } = form.elements;
-  const boxes = [...form.querySelectorAll('[name="target.nodes"]')];
-  const valueOf = (box) => `node:${unquote(box.value)}`;
+  const boxes = [...form.querySelectorAll('[name="target.nodes"][type=checkbox]')];
+  const list = form.querySelector('[name="target.nodes"]:not([type=checkbox])');
+  const valueOf = (entry) => `node:${unquote(entry)}`;
   choice.addEventListener("change", () => {
     if (choice.value === "selected") {
       for (const id of ["f-target-nodes", "f-target-labels"]) reveal(document.getElementById(id));
       return focusField(document.getElementById("f-target-nodes"));
     }
-    for (const box of boxes) box.checked = valueOf(box) === choice.value;
+    for (const box of boxes) box.checked = valueOf(box.value) === choice.value;
+    if (list) list.value = choice.value.match(/^node:(.*)/)?.[1] ?? "";
     every.checked = choice.value === "every";
     every.dispatchEvent(new Event("input", { bubbles: true }));
   });
   every.closest("[data-setting]").addEventListener("input", () => {
-    const nodes = boxes.filter((it) => it.checked);
+    const nodes = list ? entries(list.value) : boxes.filter((it) => it.checked).map((it) => it.value);
     if (!nodes.length) choice.value = every.checked ? "every" : "any";
     else choice.value = nodes.length === 1 && !every.checked ? valueOf(nodes[0]) : "selected";
     choice.value ||= "selected"; // a large cluster's nodes are not among the options

@@ -1,4 +1,4 @@
-// Pickers for jobs, tags and secrets. They edit the text fields that the form submits.
+// Pickers for jobs, tags, secrets and nodes. They edit the text fields that the form submits.
 
 import { debounce, urlFor } from "./ask.js";
 import { dependency, entries, lines, unquote } from "./field-text.js";
@@ -113,4 +113,5 @@ export function startPickers(form) {
   startUpstream(form);
   startList(form.elements.tags);
   startList(form.elements.secrets);
+  form.querySelectorAll('[name="target.nodes"]:not([type=checkbox])').forEach(startList);
 }

@@ -8,14 +8,15 @@ import re
 
 JOB = "/jobs/nightly%20backup"
 BACKFILL = f"{JOB}/backfill | fill From: 2026-01-01 | fill Until: 2026-01-03 | press Preview"
-EDIT = "/jobs/crm-sync/edit | open Description and tags | fill Owner: ops | fill Script: echo three"
+EDIT = "/jobs/crm-sync/edit | add Owner | fill Owner: ops | fill Script: echo three"
 NOTIFY = "/settings/notifications"
 CRONTABS = "/help | crontabs"
 
 STATES = {
     "GET /": [
         "/",
-        "/ | press Run again: *",
+        "/ | press Rerun: crm-sync",
+        "/ | menu crm-sync",
         "/ | press Account and display settings",
         "/ | key ?",
         "/ | key Control+k | see nightly backup",
@@ -23,15 +24,20 @@ STATES = {
         "/ | session ends | see Your session has expired",
         "/?tag=prod",
     ],
-    "GET /problems": ["/problems", "/problems | press More…: crm-sync (failed)"],
+    "GET /problems": [
+        "/problems",
+        "/problems | menu crm-sync | press Details",
+        "/problems?row=gone | see no longer listed",
+    ],
+    "GET /problems/acknowledge": ["/jobs/crm-sync | menu this failure | press Acknowledge with *"],
     "GET /failures": [
         "/failures",
         "/failures?acknowledged=true",
-        "/failures | fail east west | go /failures | open Show 2 jobs",
-        "/failures | open Show 2 jobs | press Details of all 2",
+        "/failures | fail east west | go /failures | see east and west failed",
     ],
+    "GET /failures/acknowledge": ["/ | menu crm-sync | press Acknowledge with *"],
     "POST /failures/rerun": [
-        "/ | fail east west | go / | press Rerun all: 2 jobs | press Rerun all | press Rerun all: 2 jobs | press Rerun all | see Not started"
+        "/ | fail east west | go / | press Rerun 2: east and west | others rerun east | press Rerun | see Not started"
     ],
     "GET /day": ["/day"],
     "GET /schedule": ["/schedule", "/schedule?since=soon"],
@@ -43,22 +49,26 @@ STATES = {
     "GET /jobs": [
         "/jobs",
         "/jobs | press Kill: by hand",
+        "/jobs | menu crm-sync",
+        "/jobs | press Tags",
         "/jobs | tick crm-sync",
         "/jobs?q=nothing",
         "/jobs?state=failed",
         "/jobs | as eve",
-        "/jobs/new | fill Name: mistake | fill Script: true | press Save | press Delete | press Delete | see Undo",
+        "/jobs/new | fill Name: mistake | fill Script: true | press Save | menu | press Delete… | press Delete | see Undo",
     ],
     "GET /tags": ["/tags"],
     "GET /jobs/new": [
         "/jobs/new",
         "/jobs/new?after=crm-sync | press Add upstream job | see nightly backup",
         "/jobs/new | fill Schedule: 99 * * * * | see is not between",
-        "/jobs/new | fill Name: by hand | press Validate | see already exists",
+        "/jobs/new | fill Add a setting: limit | see Memory limit",
+        "/jobs/new | open Change",
+        "/jobs/new?heartbeat=true",
         "/jobs/new | fill Script: true | press Test run | see No logs yet",
         "/jobs/new | fill Script:  | press Test run | see Test run not started",
         "/jobs/new | fill Script:  #!/bin/sh | see is not at the very start",
-        "/jobs/new | open Call a URL | press Write script | see must begin with http",
+        "/jobs/new | add Call a URL | press Write script | see must begin with http",
         "/jobs/new | fill Name: lost? | rest | go /jobs/new | see unsaved draft",
     ],
     "GET /jobs/import": ["/jobs/import"],
@@ -68,23 +78,35 @@ STATES = {
         "/jobs/import | fill Content: 99 4 * * * /opt/sweep.sh | press Preview | see rejected",
         "/jobs/import | fill Content: 7 4 * * * /opt/swept.sh | press Preview | press Import selected jobs | see 1 job was imported",
     ],
-    "POST /jobs/new": ["/jobs/new | fill Schedule: 99 * * * * | press Save"],
+    "POST /jobs/new": [
+        "/jobs/new | fill Schedule: 99 * * * * | press Save",
+        "/jobs/new | fill Name: by hand | fill Script: true | press Save | see already exists",
+    ],
     "GET /jobs/{job}": [
         JOB,
+        f"{JOB} | menu",
+        f"{JOB} | press Year",
+        f"{JOB}/days",
         f"{JOB}?days=90",
+        f"{JOB} | press Script and settings",
         "/jobs/crm-sync",
         "/jobs/by%20hand",
         "/jobs/resting",
         "/jobs/sums",
         "/jobs/disk%20check | see Results by node",
         "/jobs/report%20of%20the%20day",
-        f"{JOB} | press Delete",
-        "/jobs/stock | press Delete | see Other jobs depend on stock",
         "/jobs/missing",
         "/ | deleted gone | go /jobs/gone | see Job gone was deleted",
-        "/ | source held | go /jobs/held-drifted | see Differences from the repository",
-        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | press rotate-n1 | see Adopted | press Delete | see Nothing will run",
+        "/ | source held | go /jobs/held-drifted?tab=settings | see Differences from the repository",
+        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | press rotate-n1 | see Adopted",
     ],
+    "GET /jobs/{job}/delete": [
+        f"{JOB}/delete",
+        "/jobs/stock/delete | see Other jobs depend on stock",
+        f"{CRONTABS} | go /discover/adopt?all=1&q=rotate | press Adopt 2 entries | handover | go /jobs/rotate-n1/delete | see Nothing will run",
+    ],
+    "GET /jobs/{job}/pause": [f"{JOB}/pause", f"{JOB}/pause | tick End time or other duration"],
+    "GET /jobs/{job}/mute": [f"{JOB}/mute"],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
         "/jobs/resting/edit | open Add parameter 6",
@@ -99,8 +121,8 @@ STATES = {
         "/ | source held | go /jobs/held-drifted/versions/1 | press Restore this version | see Override reason",
     ],
     "POST /jobs/{job}/edit": [
-        f"{EDIT} | fill Description: mine | others save crm-sync | press Save | see Conflicting changes",
-        "/ | source held | go /jobs/held-job/edit | open Description and tags | fill Owner: ops | press Save | see Not saved",
+        f"{EDIT} | add Description | fill Description: mine | others save crm-sync | press Save | see Conflicting changes",
+        "/ | source held | go /jobs/held-job/edit | add Owner | fill Owner: ops | press Save | see Not saved",
     ],
     "GET /jobs/{job}/run": [
         f"{JOB}/run",
@@ -125,7 +147,6 @@ STATES = {
         f"{JOB}/addresses | fill Name: host | choose Type: Ping URL (reports external runs) | press Create URL | see $?",
         f"{JOB}/addresses | fill Name:   | press Create URL",
     ],
-    "GET /jobs/{job}/days": [f"{JOB}/days"],
     "GET /jobs/{job}/days/{date}": [f"{JOB}/days/2026-03-29"],
     "GET /jobs/{job}/why": [f"{JOB}/why", f"{JOB}/why?at=2026-03-29T02:30", f"{JOB}/why?at=soon"],
     "POST /jobs/bulk/edit": [
@@ -142,7 +163,7 @@ STATES = {
     ],
     "GET /deleted-jobs": [
         "/deleted-jobs",
-        "/ | deleted one two | go /deleted-jobs | press Purge all: 2 jobs",
+        "/ | deleted one two | go /deleted-jobs | menu 2 jobs | press Purge all…",
     ],
     "GET /deleted-jobs/{deleted_job}": [
         "/ | deleted single | go /deleted-jobs/single",
@@ -171,7 +192,7 @@ STATES = {
         f"{CRONTABS} | fill Search entries: nothing | press Search | see may have matching entries",
     ],
     "GET /discover/{action}": [
-        f"{CRONTABS} | tick Select all | press Adopt selected… | see Puppet manages",
+        f"{CRONTABS} | press Adopt all… | see Puppet manages",
         f"{CRONTABS} | go /discover/adopt?host=n1 | see Cannot be adopted",
         "/discover/release | see Nothing to release",
     ],
@@ -186,7 +207,7 @@ STATES = {
     ],
     "GET /discover/requests/{request}": [
         f"{CRONTABS} | press Adopt 2… | press Adopt 2 entries | see 0 of 2 finished",
-        f"{CRONTABS} | tick Select all | press Adopt selected… | press Adopt 2 entries | handover | see 1 entry adopted, 1 failed",
+        f"{CRONTABS} | press Adopt all… | press Adopt 2 entries | handover | see 1 entry adopted, 1 failed",
         "/discover/requests/unknown",
     ],
     "POST /jobs/{job}/resume": [
@@ -195,13 +216,13 @@ STATES = {
     "GET /calendars": ["/calendars", "/calendars | as eve"],
     "GET /calendars/new": ["/calendars/new"],
     "POST /calendars/new": [
-        "/calendars/new | fill Name: a | fill Dates: soon | fill Calendar URL: x | press Save",
+        "/calendars/new | fill Name: a | fill Dates: soon | open Import from an iCalendar file or URL | fill Calendar URL: x | press Save",
         "/calendars/new | fill Name: a | fill Dates: 12-25 | press Preview | see 25 Dec",
     ],
     "GET /calendar/{name}": [
         "/calendar/office?month=2026-12 | see 22:00 – 24:00",
         "/calendar/freeze?month=2027-01 | see Cannot fetch the calendar from",
-        "/calendar/office | press Delete",
+        "/calendar/office | menu | press Delete",
         "/calendar/gone",
     ],
     "GET /calendar/{name}/edit": ["/calendar/office | press Edit", "/calendar/freeze | press Edit"],
@@ -233,28 +254,34 @@ STATES = {
         "/workflows/new",
         "/workflows/new | fill First job: nothing | press Open graph | see not found",
     ],
-    "GET /workflows/{job}": ["/workflows/stock | tick Select sums", "/workflows/resting"],
+    "GET /workflows/{job}": [
+        "/workflows/stock | tick Select sums",
+        "/workflows/stock?tab=runs",
+        "/workflows/resting",
+    ],
     "GET /flows/{flow}": [
         "/flows/{flow}",
-        "/flows/{flow} | press Retry from here: stock | see Retrying stock",
+        "/flows/{flow} | press Rerun: stock | see Rerunning stock",
     ],
     "GET /logs": ["/logs", "/logs?q=ok", "/logs?q=nothing&since=7d", "/logs?q=(&regex=true"],
     "GET /nodes": [
         "/nodes",
-        "/nodes | press Remove: n2",
-        "/nodes | press Kill: by hand",
+        "/nodes | menu n2 | press Remove: n2",
         "/nodes?q=n | press Drain all",
         "/nodes?group=version",
         "/nodes?label=rack",
         "/nodes | worker w1 | go /nodes | see Labels waiting for acceptance",
         "/nodes | worker w1 | go /nodes | press Accept labels: w1",
     ],
-    "GET /nodes/{name}/secrets": ["/nodes | press Remove: n2 | press Secrets that n2 has received"],
+    "GET /nodes/{name}/secrets": [
+        "/nodes | menu n2 | press Remove: n2 | press Secrets that n2 has received"
+    ],
     "GET /cluster": [
         "/cluster",
-        "/cluster | press Pause",
+        "/cluster | menu",
         "/cluster | level 1 | go /cluster | see Upgrade in progress | level 2",
     ],
+    "GET /cluster/pause": ["/cluster/pause"],
     "GET /cluster/join-token": ["/cluster/join-token"],
     "POST /cluster/join-token": ["/cluster | press Add node | press Show join command"],
     "GET /cluster/drill": [
@@ -269,46 +296,64 @@ STATES = {
     "GET /views": ["/views?listing=jobs&query=state%3Dfailed", "/views?listing=runs"],
     "POST /views": ["/views?listing=jobs&query=state%3Dfailed | fill Name:   | press Save"],
     "GET /settings": ["/settings"],
+    "GET /settings/account": ["/settings/account"],
+    "GET /settings/retention": ["/settings/retention"],
+    "GET /settings/label-limits": ["/settings/label-limits"],
+    "GET /settings/new-user": ["/settings/new-user"],
+    "GET /settings/new-token": ["/settings/new-token"],
+    "GET /settings/new-secret": ["/settings/new-secret"],
     "GET /settings/users": [
         "/settings/users",
-        "/settings/users | press Remove: eve",
-        "/settings/users | press Sign out all users",
+        "/settings/users | menu eve | press Remove: eve",
+        "/settings/users | menu | press Sign out all users",
     ],
     "GET /settings/tokens": [
         "/settings/tokens",
-        "/settings/tokens | press Rotate: a operator",
-        "/settings/tokens | press Revoke: a operator",
+        "/settings/tokens | menu a operator | press Rotate: a operator",
+        "/settings/tokens | menu a operator | press Revoke: a operator",
     ],
-    "GET /settings/secrets": ["/settings/secrets", "/settings/secrets | press Delete: DB_PASSWORD"],
+    "GET /settings/secrets": [
+        "/settings/secrets",
+        "/settings/secrets | menu DB_PASSWORD | press Delete: DB_PASSWORD",
+    ],
     "POST /settings/password": [
-        "/settings | open Change your password | fill Current password: wrong | fill New password: long enough | fill Confirm new password: not the same | press Change password"
+        "/settings/account | fill Current password: wrong | fill New password: long enough | fill Confirm new password: not the same | press Change password"
     ],
     "POST /settings/users": [
-        "/settings/users | open Add a user | fill Username: eve | fill Password: long enough | press Add user"
+        "/settings/new-user | fill Username: eve | fill Password: long enough | press Add user"
     ],
     "GET /settings/users/{name}": ["/settings/users | press eve"],
     "POST /settings/users/{name}": ["/settings/users/eve | tick Selected jobs | press Save"],
     "POST /settings/tokens": [
-        "/settings/tokens | open Create a token | fill Name: nagios | press Create token",
-        "/settings/tokens | open Create a token | fill Name: x | tick Selected jobs | press Create token",
+        "/settings/new-token | fill Name: nagios | press Create token",
+        "/settings/new-token | fill Name: x | tick Selected jobs | press Create token",
     ],
     "POST /settings/tokens/{id}/rotate": [
-        "/settings/tokens | press Rotate: a operator | press Rotate"
+        "/settings/tokens | menu a operator | press Rotate: a operator | press Rotate"
     ],
-    "POST /settings/secrets/{name}/check": ["/settings/secrets | press Check: DB_PASSWORD"],
+    "POST /settings/secrets/{name}/check": [
+        "/settings/secrets | menu DB_PASSWORD | press Check: DB_PASSWORD"
+    ],
     "POST /settings/secrets": [
-        "/settings/secrets | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
+        "/settings/new-secret | fill Name: not a name | fill Value: x | press Save secret"
     ],
-    "POST /settings/retention": ["/settings | fill Days to keep: many | press Save retention"],
-    "POST /settings/label-limits": ["/settings | fill Limits: gpu many | press Save limits"],
-    "GET /settings/notifications": [NOTIFY, f"{NOTIFY} | press Delete: chat"],
-    "GET /settings/notifications/channels": [f"{NOTIFY}/channels", f"{NOTIFY} | press Edit: chat"],
+    "POST /settings/retention": [
+        "/settings/retention | fill Days to keep: many | press Save retention"
+    ],
+    "POST /settings/label-limits": [
+        "/settings/label-limits | fill Limits: gpu many | press Save limits"
+    ],
+    "GET /settings/notifications": [NOTIFY, f"{NOTIFY} | menu chat | press Delete: chat"],
+    "GET /settings/notifications/channels": [
+        f"{NOTIFY}/channels",
+        f"{NOTIFY} | menu chat | press Edit: chat",
+    ],
     "GET /settings/notifications/routes": [f"{NOTIFY}/routes"],
     "POST /settings/notifications/routes": [
         f"{NOTIFY}/routes | fill Tag: unused | press Save | see No job has the tag"
     ],
     "POST /settings/notifications": [
-        f"{NOTIFY} | open Email (SMTP) | fill Port: 99999999 | press Save settings"
+        f"{NOTIFY} | open Mail server | fill Port: 99999999 | press Save settings"
     ],
     "POST /settings/notifications/channels": [
         f"{NOTIFY}/channels | press Email | fill Name: mail | fill Email addresses: nobody | press Save"
@@ -335,8 +380,10 @@ NO_PAGES = {
     "GET /live",
     "GET /jobs/preview",
     "GET /jobs/{job}/export",
+    "GET /jobs/{job}/days",
     "GET /suggestions",
     "GET /runs/{run}/output",
+    "GET /runs/{run}/tail",
     "GET /jobs/bulk/{action}",
     "GET /jobs/{job}/edit/{step}",
 }

@@ -78,11 +78,21 @@ class Player:
         await found.filter(visible=True).last.click()
         await self.page.wait_for_load_state()
 
+    async def _menu(self, subject):
+        """Open the ⋯ menu of a row, or without a subject that of the page."""
+        await self._press(f"More actions: {subject}" if subject else "More actions")
+
     async def _force(self, name):
         """Press a button that the style sheet hides, as a browser without `:has()` can."""
         button = self.page.get_by_role("button", name=name, exact=True, include_hidden=True)
         async with self.page.expect_navigation():
-            await button.dispatch_event("click")
+            await button.last.dispatch_event("click")
+
+    async def _post(self, path):
+        """Send the page's last form to a released address for which no page has a button."""
+        form = self.page.locator("main form[method=post]").last
+        async with self.page.expect_navigation():
+            await form.evaluate("(it, path) => Object.assign(it, {action: path}).submit()", path)
 
     async def _open(self, summary):
         title = self.page.get_by_text(summary, exact=True).first
@@ -136,9 +146,12 @@ class Player:
         self.is_ada = False
 
     async def _others(self, what):
-        """Somebody else saves the job meanwhile."""
-        name = what.removeprefix("save ")
-        await self.backend.services.jobs.patch(ADMIN, name, {"description": "theirs"})
+        """Somebody else saves or reruns the job meanwhile."""
+        services, (verb, name) = self.backend.services, what.split()
+        if verb == "save":
+            await services.jobs.patch(ADMIN, name, {"description": "theirs"})
+        else:
+            await services.reruns.rerun(ADMIN, (await services.jobs.get(ADMIN, name)).last_run.id)
 
     async def _fail(self, names):
         """Create jobs that have failed with the same error, unless they exist."""

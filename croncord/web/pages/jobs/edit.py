@@ -140,6 +140,9 @@ class JobEditor:
         caller.require_some_job("edit")
         fields = {**_NEW, "timezone": self._frame.choices(request).zone}
         fields["heartbeat"] = query.get("heartbeat") == "true"
+        # A user who is limited to tags can only save a job that has one of them.
+        own_tags = [it for it in sorted(caller.granted_tags or ()) if caller.may_job("edit", [it])]
+        fields["tags"] = own_tags[:1]
         if "from" in query:
             fields = to_builtins(await jobs.get(caller, query["from"]))
         upstream = [await jobs.get(caller, it) for it in dict.fromkeys(query.getall("after", ()))]
@@ -470,8 +473,9 @@ class JobEditor:
         """Return what `edit_controls.html` reads, apart from the form's values and errors."""
         calendars = (it.spec for it in self._frame.services.jobs.calendars(caller))
         retention = retention_limits(self._frame.services.replica.state).by_field()
+        entries = [(it.name, "" if it.state == "up" else it.state) for it in nodes]
         return {
-            "node_entries": [(it.name, "" if it.state == "up" else it.state) for it in nodes],
+            "node_entries": entries if len(entries) <= run_on.NODES_LISTED else None,
             "calendar_entries": [
                 (it.name, "allows runs" if it.kind == "allowed" else "blocks runs")
                 for it in calendars

@@ -80,6 +80,7 @@ class RowView(NamedTuple):
     """How many jobs it stands for, if it is about nodes."""
     job: Job | None
     """Its only job, if it is about one."""
+    is_muted: bool
     run_id: str
     """The newest run that explains it."""
     rerun_id: str
@@ -143,6 +144,7 @@ class RowViews:
             details_path=details_path,
             affected=len(names) if row.lead and not job else 0,
             job=job,
+            is_muted=job is not None and is_muted(self._state, job),
             run_id=row.lead.run_id if row.lead else row.failures[0].run.id,
             rerun_id=next(iter(active.values()), ""),
             reruns=self._count_reruns([it for it in mine if it.run.id not in active]),
@@ -157,12 +159,11 @@ class RowViews:
     async def _describe(
         self, row: ProblemRow, names: Sequence[str], job: Job | None, details_path: str
     ) -> tuple[Headline, list[str]]:
-        muted = ["muted"] if job and is_muted(self._state, job) else []
         if row.lead:
-            return self._problem_headline(row, row.lead), muted
+            return self._problem_headline(row, row.lead), []
         first = await self.failure_view(row.failures[0])
         path = job_path(job.name, job.id) if job else details_path
-        return _failure_headline(row, names, first, path), [*_remarks(row, first), *muted]
+        return _failure_headline(row, names, first, path), _remarks(row, first)
 
     async def failure_view(self, failure: CurrentFailure) -> FailureView:
         query = FailuresQuery(acknowledged=failure.entry.acknowledgment is not None)

@@ -5,6 +5,8 @@ import re
 
 import pytest
 
+from croncord.domain.auth.credentials import Grant
+from tests.support.backend.services import PASSWORD
 from tests.support.web.page_client import check_html, on_one_line, refused
 
 pytestmark = pytest.mark.heavy
@@ -105,3 +107,17 @@ async def test_no_undo_is_promised_during_an_upgrade(backend, page_client):
     ]
     assert [("cannot be undone" in it, RESTORE in it) for it in pages] == [(True, False)] * 3
     assert names(backend) == []
+
+
+@pytest.mark.parametrize(
+    ("user", "promise"),
+    [
+        ("app", "The deletion can be undone for 30 days."),
+        ("root", "An admin can undo the deletion"),
+    ],
+)
+async def test_undo_is_promised_only_to_a_user_who_may_restore(page_client, user, promise):
+    await page_client.backend.job(tags=["ours"], user=user)
+    await page_client.backend.add_user("pat", grants=(Grant(role="operator", tags=("ours",)),))
+    await page_client.post("/login", name="pat", password=PASSWORD)
+    assert promise in await page_client.text("/jobs/backup/delete")

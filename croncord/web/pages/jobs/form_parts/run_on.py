@@ -12,7 +12,8 @@ EVERY: Final = "every"
 SELECTED: Final = "selected"
 """Any other combination. The setting “Nodes” shows it."""
 _NODE: Final = "node:"
-_NODES_LISTED: Final = 50
+NODES_LISTED: Final = 50
+"""In a larger cluster, the user searches for nodes instead."""
 
 
 def choice_of(typed: Typed) -> str:
@@ -27,7 +28,7 @@ def choice_of(typed: Typed) -> str:
 
 def options(typed: Typed, nodes: Sequence[str]) -> list[tuple[str, str]]:
     """Return the values and labels. In a large cluster, the user selects nodes in “Nodes”."""
-    offered = nodes if len(nodes) <= _NODES_LISTED else ()
+    offered = nodes if len(nodes) <= NODES_LISTED else ()
     names = dict.fromkeys((*offered, *typed.chosen("target.nodes")[:1]))
     return [
         (ANY, "Any node"),

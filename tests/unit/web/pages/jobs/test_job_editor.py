@@ -304,6 +304,8 @@ async def test_pickers_offer_only_what_the_user_may_see(page_client):
             re.findall(r'value="(.*?)"', await page_client.text(f"/suggestions?{query}")) == names
         )
     assert "and 2 more" in await page_client.text("/suggestions?field=after")
+    page = await page_client.text("/jobs/new")
+    assert 'name="tags" value="ours"' in page.partition('id="more-settings"')[0]
     await page_client.text("/suggestions?field=users", status=422)
     await page_client.text("/jobs/new?after=theirs-1", status=404)
 

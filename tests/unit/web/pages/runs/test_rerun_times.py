@@ -4,6 +4,7 @@ import re
 
 from tests.support.backend.planner import planner_backend
 from tests.support.web.page_client import check_html, open_pages
+from tests.support.web.status_card import card_of
 
 
 def words(html):
@@ -23,3 +24,26 @@ async def test_a_rerun_shows_when_it_was_requested():
         assert f'a rerun of <a href="/runs/{original}">an earlier run</a>' in page
         assert f"requested today {now:%H:%M}" in words(page)
         assert f"rerun today {now:%H:%M} by the-admin" in words(await pages.text("/runs"))
+
+
+async def test_the_cards_tell_a_rerun_from_the_run_that_it_repeats(page_client):
+    backend = page_client.backend
+    await backend.job()
+    original = await backend.ran(state="failed")
+    await page_client.sign_in()
+
+    async def rerun(state):
+        backend.clock.step(600)
+        path = (await page_client.post(f"/runs/{original}/rerun")).headers["Location"]
+        requested = backend.clock.now()
+        await backend.launch(path.removeprefix("/runs/"))
+        await backend.finish(path.removeprefix("/runs/"), state)
+        return requested
+
+    requested = await rerun("failed")
+    assert f"rerun today {requested:%H:%M}" in (await card_of(page_client, "/jobs/backup")).text
+    assert (await card_of(page_client, f"/runs/{original}")).primary == ["Rerun"]
+    await rerun("succeeded")
+    card = await card_of(page_client, f"/runs/{original}")
+    assert "A rerun succeeded." in card.text
+    assert card.primary == []
