@@ -25,7 +25,6 @@ async def test_an_image_alone_is_saved_and_shown(desk_window, backend):
     for label, text in typed.items():
         await page.get_by_label(label, exact=True).fill(text)
     await page.get_by_role("button", name="Save", exact=True).click()
-    await page.get_by_role("link", name="Script and settings").click()
     await expect(page.get_by_role("region", name="Container")).to_contain_text("-v 'a b'")
     spec = state.job_named("boxed").spec
     assert (spec.script, spec.container) == (

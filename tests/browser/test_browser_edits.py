@@ -53,7 +53,7 @@ async def test_ticked_jobs_stay_ticked_while_the_list_lives_and_are_paused_toget
     await page.get_by_role("checkbox", name="bulk two").focus()
     await page.keyboard.press("Enter")
     await backend.ran("bulk two")
-    await expect(page.get_by_role("row", name="bulk two")).to_contain_text("Succeeded")
+    await expect(page.get_by_role("row", name="Succeeded bulk two")).to_be_visible()
     await expect(page.get_by_role("checkbox", name="bulk one")).to_be_checked()
     await page.get_by_role("button", name="Pause…").click()
     await button(page, "Pause 1 job").click()
@@ -98,7 +98,7 @@ async def test_enter_on_a_box_starts_nothing_even_without_scripts(desk_window, b
     await page.get_by_role("checkbox", name="quiet one").focus()
     await page.keyboard.press("Space")
     await page.keyboard.press("Enter")
-    await expect(page.get_by_role("heading", level=1)).to_have_text("Pause 1 job?")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Run 1 job?")
     assert (await backend.services.runs.list(ADMIN, RunsQuery(job="quiet one"))).items == []
 
 

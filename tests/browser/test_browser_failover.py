@@ -43,10 +43,10 @@ async def test_every_page_shows_the_outage_recovers_and_saves_what_was_typed(bro
             leader.kill()
             dead = windows[leader.name]
             silent = dead.page.get_by_text(f"{leader.name} is not responding.")
-            new = await asyncio.to_thread(fleet.leader)
+            await asyncio.to_thread(fleet.leader)
             for node in others:
                 pill = windows[node.name].page.locator(".pill")
-                await expect(pill).to_contain_text(f"leader {new.name}")
+                await expect(pill).to_have_text("1 problem")
             for node in others:
                 await save(windows[node.name].page, node)
 

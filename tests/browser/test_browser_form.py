@@ -355,13 +355,13 @@ async def test_leaving_during_a_poll_does_not_block_saving_after_back(
 async def test_a_filter_follows_the_typing_and_is_there_after_back(desk_tab):
     await desk_tab.go("/jobs")
     await desk_tab.fill("Search jobs", "tag:backup")
-    await desk_tab.see("1–1 of 1 jobs")
+    await desk_tab.see("All 1")
     await desk_tab.until("location.search === '?q=tag%3Abackup'")
     await desk_tab.click("nightly backup")
     await desk_tab.until("location.pathname.startsWith('/jobs/')")
     await desk_tab.back()
     await desk_tab.holds("Search jobs", "tag:backup")
-    await desk_tab.see("1–1 of 1 jobs")
+    await desk_tab.see("All 1")
 
 
 async def test_the_theme_changes_without_losing_what_is_typed(desk_tab):

@@ -33,7 +33,7 @@ async def test_the_form_returns_a_ping_url_and_no_page_offers_a_run(desk_window,
     await expect(page.get_by_text("Run now")).to_have_count(0)
     await expect(page.get_by_text("Rerun")).to_have_count(0)
     status = page.get_by_role("region", name="Status")
-    await status.get_by_role("link", name="Logs").click()
+    await status.get_by_role("link", name="Details").click()
     await page.wait_for_url("**/runs/*")
     await expect(status).to_contain_text("Exit code 3")
     await expect(page.get_by_text("Rerun")).to_have_count(0)

@@ -51,7 +51,7 @@ async def test_thirteen_jobs_fit_on_a_laptop_screen(desk_window, backend):
         await expect(page.get_by_role("button", name=name)).to_be_visible()
     rows = page.locator("tbody tr")
     await expect(rows.nth(12)).to_be_in_viewport(ratio=1)
-    expression = rows.get_by_text("*/15 * * * *").first
+    expression = rows.get_by_text("*/15 * * * *", exact=True).first
     await expect(expression).to_be_in_viewport(ratio=1)
     for width in (730, 1010):
         await page.set_viewport_size({"width": width, "height": 900})

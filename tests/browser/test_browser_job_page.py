@@ -35,8 +35,12 @@ def latest_runs(page, count):
 
 
 @on_both_screens
-async def test_a_failed_job_shows_its_error_rerun_and_latest_runs(desk_window):
+async def test_a_failed_job_shows_its_error_rerun_and_latest_runs(desk_window, backend):
     page = desk_window.page
+    for _ in range(2):
+        run = await backend.run("crm-sync")
+        await backend.launch(run.id)
+        await backend.finish(run.id, "failed", excerpt="reading\nsorting\nerror: disk full\n")
     await desk_window.go("/jobs/crm-sync")
     await on_first_screen(
         page.locator(".badge.state", has_text="Failed"),
@@ -78,6 +82,7 @@ async def test_the_card_acknowledges_mutes_and_follows_a_rerun(desk_window, back
     await button(page, "2 hours").click()
     await expect(page.locator(".about")).to_contain_text("Muted until")
     await button(card(page), "Acknowledge").click()
+    await button(page.get_by_role("dialog"), "Silence for 1 day").click()
     await expect(card(page)).to_contain_text("Acknowledged by ada")
     await button(card(page), "Rerun").click()
     await button(page.get_by_role("dialog"), "Rerun").click()

@@ -21,7 +21,7 @@ def button(page, name):
 async def create(watched, name, script, schedule="@manual"):
     page = watched.page
     await watched.go("/jobs")
-    await page.get_by_role("link", name="New job").click()
+    await page.get_by_role("button", name="New job").click()
     await page.get_by_label("Name", exact=True).fill(name)
     await page.get_by_label("Script", exact=True).fill(script)
     await page.get_by_label("Schedule", exact=True).fill(schedule)
@@ -164,7 +164,7 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
     await node_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("uploaded")
     await page.get_by_label("Schedule", exact=True).fill("@manual")
-    await page.get_by_label("Or upload a file").set_input_files(
+    await page.get_by_label("Upload a file").set_input_files(
         {"name": "report.py", "mimeType": "text/x-python", "buffer": body}
     )
     await expect(page.get_by_text("Windows line endings were converted to LF")).to_be_visible()
@@ -185,7 +185,7 @@ async def test_a_file_is_uploaded_without_scripts_too(node_window, node):
     await node_window.go("/jobs/new")
     await page.get_by_label("Name", exact=True).fill("uploaded plainly")
     await page.get_by_label("Schedule", exact=True).fill("@manual")
-    await page.get_by_label("Or upload a file").set_input_files(
+    await page.get_by_label("Upload a file").set_input_files(
         {"name": "a.sh", "mimeType": "text/plain", "buffer": b"#!/bin/sh\r\necho from a.sh\r\n"}
     )
     await button(page, "Save").click()

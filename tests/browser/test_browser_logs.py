@@ -105,7 +105,7 @@ async def test_a_refresh_keeps_the_progress_until_the_run_ends(desk_tab, backend
         await backend.write(run, lines(1, 100))  # more than a refresh reads
         # Only a changed region is replaced, so no refresh may come between the change and the mark.
         change = f"document.cookie = 'croncord_zone={zone}; path=/'"
-        await desk_tab.run(f"({change}, document.querySelector('h1').id = 'old')")
+        await desk_tab.run(f"({change}, document.querySelector('.about time').id = 'old')")
         await desk_tab.until(f"({refresh}, !document.getElementById('old'))")
         return await desk_tab.run(shown)
 
@@ -197,13 +197,13 @@ async def test_the_cause_of_a_failure_is_on_the_first_screen(desk_window, backen
     await desk_window.go(f"/runs/{run}")
     await backend.write(run, (b"in frame " * 40 + b"\n") * 9 + b"no route\n", stream=STDERR)
     await backend.finish(run, "failed", error="no route")
-    error = page.locator(".error-lines pre")
+    error = page.locator(".last-lines .pre")
     assert (await error.inner_text()).endswith("no route")
     for width, height in ((1440, 900), (390, 844)):
         await page.set_viewport_size({"width": width, "height": height})
         text, box = await error.bounding_box(), await error.locator("..").bounding_box()
         assert 0 < text["y"] + text["height"] <= box["y"] + box["height"] <= height
-    await page.get_by_role("link", name="Show in logs").click()
+    await page.get_by_title("Show in logs").click()
     assert await page.locator(".log .hit").text_content() == "410no route\n"
 
 

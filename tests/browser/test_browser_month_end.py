@@ -11,6 +11,7 @@ import pytest
 from tests.support.nodes.fake_clocks import ClockFleet, needs_faketime
 from tests.support.nodes.fleet import TOKEN, wait_for
 from tests.support.web.browser_window import expect, window
+from tests.support.web.job_form import add_setting
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session"), needs_faketime]
 
@@ -69,13 +70,12 @@ async def define_jobs(tab, folder):
     await save(page, "load-costs")
 
     await begin_job(tab, "report", "30 5 3B * *", record)
-    await page.locator("#group-workflows > summary").click()
-    await page.locator("#section-business > summary").click()
-    await page.locator("#section-business").get_by_label("holidays").check()
+    await add_setting(page, "Business days")
+    await page.locator("#in-use").get_by_label("holidays").check()
     await expect(page.locator("#preview time").first).to_have_attribute(
         "datetime", "2032-01-06T05:30:00.000Z"
     )
-    await page.locator("#section-wait > summary").click()
+    await add_setting(page, "Wait for jobs or files")
     for number, name in enumerate(("load-sales", "load-costs"), 1):
         await click(page.get_by_role("group", name=f"Condition {number}", exact=True), name)
         await page.get_by_text(f"Add condition {number + 1}").click()
@@ -112,7 +112,7 @@ async def test_the_report_runs_once_for_its_date_after_a_failed_load_is_rerun(br
             (tmp_path / "rates-2032-01-06.csv").write_text("tuesday")
             (tmp_path / "broken").unlink()
             await page.locator(f'main a[href="/runs/{failed["id"]}"]').click()
-            await click(page, "Run again")
+            await click(page, "Rerun")
             fleet.expect_runs("report", "succeeded")
             await tab.go(f"/runs/{report['id']}")
             await expect(page.locator("main")).to_contain_text("Succeeded")

@@ -17,7 +17,7 @@ PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobil
 
 @pytest.mark.parametrize(
     ("jobs", "buttons"),
-    [(["backup"], ["Run again"]), (["backup", "export", "report"], ["Rerun all", "Rerun all"])],
+    [(["backup"], ["Rerun"]), (["backup", "export", "report"], ["Rerun 3", "Rerun"])],
     ids=["single", "combined"],
 )
 async def test_alert_leads_to_cause_and_rerun_without_scrolling(browser, tmp_path, jobs, buttons):
@@ -42,9 +42,12 @@ async def test_alert_leads_to_cause_and_rerun_without_scrolling(browser, tmp_pat
             await phone.sign_in(token=TOKEN)
             await phone.page.goto(link)  # the first tap
             await expect(phone.page.get_by_text("No such file").first).to_be_in_viewport()
-            await expect(phone.page.get_by_role("button", name="Acknowledge")).to_be_in_viewport()
+            await expect(
+                phone.page.get_by_role("button", name="Acknowledge").first
+            ).to_be_in_viewport()
             for name in buttons:
-                button = phone.page.get_by_role("button", name=name).last
+                label = re.compile(f"^{name}(: .* and .*)?$")
+                button = phone.page.get_by_role("button", name=label)
                 await expect(button).to_be_in_viewport()
                 await button.tap()
             done = [await asyncio.to_thread(done_work, node, tmp_path, job) for job in jobs]

@@ -13,7 +13,7 @@ async def test_states_stay_visible_with_forced_colours(desk_window):
     await desk_window.go("/jobs?q=tag%3Aprod")
     strip = desk_window.page.get_by_role("img", name="Last 5 runs: 4 succeeded, 1 lost")
     await expect(strip).to_be_visible()
-    await expect(desk_window.page.get_by_text("Failed").first).to_be_visible()
+    await expect(desk_window.page.get_by_role("img", name="Failed", exact=True)).to_be_visible()
 
 
 async def test_the_filter_follows_the_typing_and_keeps_the_focus_and_the_url(desk_window):
@@ -21,12 +21,12 @@ async def test_the_filter_follows_the_typing_and_keeps_the_focus_and_the_url(des
     await desk_window.go("/jobs")
     box = page.get_by_label("Search jobs")
     await box.press_sequentially("tag:backup")
-    await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
+    await expect(page.get_by_role("button", name="All 1", exact=True)).to_be_visible()
     await expect(page).to_have_url(desk_window.base + "/jobs?q=tag%3Abackup")
     await expect(box).to_be_focused()
     await expect(box).to_have_value("tag:backup")
     await page.reload()
-    await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
+    await expect(page.get_by_role("button", name="All 1", exact=True)).to_be_visible()
 
 
 async def test_a_dialog_asks_first_keeps_the_focus_and_gives_it_back(desk_window, backend):
@@ -55,12 +55,12 @@ async def test_the_first_tab_offers_to_skip_to_the_content(desk_window):
 async def test_a_page_shows_what_happens_while_it_is_open(desk_window, backend):
     page = desk_window.page
     await desk_window.go("/jobs/resting")
-    await expect(page.locator(".tile .badge")).to_have_text("Paused")
+    await expect(page.locator(".badge.state")).to_have_text("Paused")
     await backend.services.jobs.resume(ADMIN, "resting")
-    await expect(page.locator(".tile .badge")).to_have_text("Not run yet")
-    await expect(page.get_by_role("button", name="Pause", exact=True)).to_be_visible()
+    await expect(page.locator(".badge.state")).to_have_text("Not run yet")
+    await expect(page.get_by_role("button", name="Resume")).to_have_count(0)
     await backend.services.jobs.pause(ADMIN, "resting")
-    await expect(page.locator(".tile .badge")).to_have_text("Paused")
+    await expect(page.locator(".badge.state")).to_have_text("Paused")
 
 
 async def test_an_update_has_only_what_changed_and_keeps_the_list_usable(desk_window, backend):
@@ -74,15 +74,17 @@ async def test_an_update_has_only_what_changed_and_keeps_the_list_usable(desk_wi
     responses = []
     page.on("response", lambda it: it.url.endswith("/jobs") and responses.append(it))
     await backend.services.jobs.resume(ADMIN, "resting")
-    await expect(row.locator(".badge")).to_have_text("Not run yet")
+    await expect(row.get_by_role("img", name="Not run yet")).to_be_visible()
     assert len(await responses[-1].text()) < len(whole) / 4
     await expect(box).to_be_checked()
     await expect(box).to_be_focused()
     times = await page.locator("time[data-relative]").all_inner_texts()
     assert times
     assert all(times)
-    await row.get_by_role("button", name="Pause").click()  # with the update's CSRF token
-    await expect(row.locator(".badge")).to_have_text("Paused")
+    await backend.services.jobs.pause(ADMIN, "resting")
+    await row.get_by_role("button", name="More actions").click()
+    await row.get_by_role("button", name="Resume").click()  # with the update's CSRF token
+    await expect(page.get_by_text("Job resting resumed.")).to_be_visible()
 
 
 async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, backend):
@@ -117,7 +119,7 @@ async def test_output_with_colours_arrives_while_one_watches(desk_window, backen
     await backend.write(run.id, b"yes\n")
     await expect(log).to_contain_text("Proceed? yes\n")
     await backend.finish(run.id, "failed")
-    await expect(page.locator(".head .badge")).to_have_text("Failed")
+    await expect(page.locator(".badge.state")).to_have_text("Failed")
     await expect(page.locator("main")).to_contain_text("Exit code 1")
 
 
@@ -173,16 +175,31 @@ async def test_the_tab_title_counts_the_problems_that_need_attention(desk_window
 async def test_a_problem_is_acknowledged_and_its_job_muted_with_notes(desk_window, backend):
     await backend.job("fragile", pause_after_failures=1)
     await backend.ran("fragile", state="failed")
-    await desk_window.go("/jobs/fragile")
-    page, dialog = desk_window.page, desk_window.page.get_by_role("dialog")
+    await desk_window.go("/")
+    page = desk_window.page
     row = page.get_by_role("row").filter(has_text="was paused after too many failures")
-    for opener, note, button in (
-        (row.get_by_role("button", name="More…"), "disk <b>ordered", "Confirm"),
-        (page.get_by_role("button", name="Mute…"), "supplier is down", "Mute job"),
-    ):
-        await opener.click()
-        await dialog.get_by_label("Note").fill(note)
-        await dialog.get_by_role("button", name=button).click()
-        await expect(page.get_by_text(note).first).to_be_visible()
+    for action, note in (("Mute", "supplier is down"), ("Acknowledge", "disk <b>ordered")):
+        await row.get_by_role("button", name="More actions").click()
+        await row.get_by_role("link", name=action).click()
+        await page.get_by_label("Note").fill(note)
+        await page.get_by_role("button", name=action, exact=True).click()
+    await page.get_by_text("1 acknowledged: fragile").click()
+    await expect(row).to_contain_text("disk <b>ordered")
+    await row.get_by_role("button", name="More actions").click()
+    await expect(row.get_by_role("button", name="Unmute")).to_be_visible()
+    await desk_window.go("/jobs/fragile")
+    await expect(page.get_by_text("supplier is down")).to_be_visible()
     await page.get_by_role("button", name="Resume").click()
-    await expect(row).to_have_count(0)
+    await expect(page.get_by_text("Job fragile resumed.")).to_be_visible()
+    await expect(page.get_by_text("too many failures")).to_have_count(0)
+
+
+@pytest.mark.parametrize("width", [320, 390])
+async def test_the_five_menu_entries_are_on_one_row_of_a_phone(desk_window, width):
+    await desk_window.page.set_viewport_size({"width": width, "height": 844})
+    await desk_window.go("/")
+    links = desk_window.page.get_by_role("navigation", name="Main").get_by_role("link")
+    await expect(links).to_have_text(["Overview", "Jobs", "Runs", "Nodes", "Settings"])
+    boxes = [await it.bounding_box() for it in await links.all()]
+    assert len({it["y"] for it in boxes}) == 1
+    assert boxes[-1]["x"] + boxes[-1]["width"] <= width

@@ -1,5 +1,6 @@
 """Repairs in the browser after an earlier repair did not help, checked by what real scripts wrote."""
 
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -32,15 +33,15 @@ def done_work(node, folder, job):
 
 async def run_again(tab, run):
     await tab.go(f"/runs/{run}")
-    await tab.page.get_by_role("button", name="Run again").click()
+    await tab.page.get_by_role("button", name="Rerun", exact=True).click()
     await expect(tab.page.get_by_text("New run created.")).to_be_visible()
 
 
 async def rerun_all(tab):
     await tab.go("/")
-    await tab.page.get_by_role("button", name="Rerun all").click()
+    await tab.page.get_by_role("button", name=re.compile(r"^Rerun \d")).click()
     async with tab.page.expect_navigation():
-        await tab.page.get_by_role("dialog").get_by_role("button", name="Rerun all").click()
+        await tab.page.get_by_role("dialog").get_by_role("button", name="Rerun").click()
 
 
 async def test_rerun_all_runs_each_job_once_after_failed_reruns(node, node_window, tmp_path):
@@ -75,7 +76,7 @@ async def test_step_can_be_retried_after_upstream_had_nothing_to_do(node, node_w
     assert node.get(f"/api/v1/flows/{run}")["outcome"] == "failed"
 
     (tmp_path / "fixed").touch()
-    await main.get_by_role("button", name="Retry from here: load").first.click()
+    await main.get_by_role("button", name="Rerun: load").first.click()
     await expect(main).to_contain_text("2 of 2 steps succeeded")
     assert done_work(node, tmp_path, "load") == ["monday"]
 

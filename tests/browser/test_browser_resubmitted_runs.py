@@ -40,7 +40,7 @@ def lose_confirmation(backend, monkeypatch, kind=TriggerRun | ContinueFlow):
         ({}, "/jobs/charge", "Run now"),
         ({"java_script_enabled": False}, "/jobs/charge", "Run now"),
         ({}, "/workflows/charge", "Run workflow"),
-        ({}, "/runs/{run}", "Run again"),
+        ({}, "/runs/{run}", "Rerun"),
     ],
     indirect=["desk_window"],
 )

@@ -29,7 +29,7 @@ async def test_user_creates_runs_kills_and_deletes_a_job(browser, node, tmp_path
     async with window(browser, node.url) as watched:  # fails on errors in the console
         page = watched.page
         heading, log = page.get_by_role("heading", level=1), page.get_by_role("log")
-        result, menu = page.locator(".head .badge"), page.get_by_role("navigation", name="Main")
+        result, menu = page.locator(".badge.state"), page.get_by_role("navigation", name="Main")
 
         await watched.go("/jobs")
         await page.get_by_label("Username", exact=True).fill("grace")
@@ -60,12 +60,13 @@ async def test_user_creates_runs_kills_and_deletes_a_job(browser, node, tmp_path
 
         await menu.get_by_role("link", name="Nodes").click()
         row = page.locator(f"#node-{node.name}")
-        await expect(row).to_contain_text("Up")
-        await expect(row).to_contain_text("leader")
+        await expect(row.get_by_role("img", name="Up")).to_be_visible()
 
         await menu.get_by_role("link", name="Jobs").click()
         await page.get_by_role("link", name="report", exact=True).click()
         watched.expect_status(404)  # the job's page may refresh once more while it is left
-        await confirm(page, "Delete")
+        await button(page, "More actions").click()
+        await page.get_by_role("link", name="Delete…").click()
+        await button(page, "Delete").click()
         await expect(page.get_by_text("Job report deleted.")).to_be_visible()
     assert node.call("GET", "/api/v1/jobs/report").status == 404

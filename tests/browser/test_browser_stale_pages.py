@@ -127,9 +127,9 @@ async def test_job_page_follows_an_edit_a_rename_and_the_deletion(node, node_win
     parameters = [{"name": "REGION", "default": "eu"}]
     edit = {"script": "echo 2", "schedule": "2 4 1 1 *", "parameters": parameters}
     node.change("PATCH", path, edit)
-    await expect(page.locator(".head")).to_contain_text("2 4 1 1 *")
+    await expect(page.locator(".about")).to_contain_text("2 4 1 1 *")
     text = await main.inner_text()
-    assert all(it in text for it in ("echo 2", "REGION", "version 2", "Versions"))
+    assert all(it in text for it in ("echo 2", "REGION", "Version 2", "Versions"))
     assert not any(it in text for it in ("echo 1", "1 3 1 1 *"))
 
     node.change("PATCH", path, {"name": "new-name"})

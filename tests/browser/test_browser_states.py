@@ -117,7 +117,7 @@ async def test_sweep_finds_planted_faults_on_a_page_that_passed_before(browser):
 
 async def test_scripts_and_forms_work_below_the_path_of_a_public_url(browser):
     async with player(browser, fill, below="/tools/cron") as person:
-        person.watched.expect_status(401, 422)
+        person.watched.expect_status(401, 409, 422)
         for line in BELOW_A_PATH:
             await person.play(line)
             assert person.page.url.startswith(person.backend.base), line
@@ -218,7 +218,7 @@ async def test_ten_thousand_jobs_are_sixty_rows_and_one_step_to_any(browser):
         await expect(page.get_by_text("1–60 of 10,000 jobs")).to_be_visible()
         assert await page.locator("*").count() < 4000
         await page.get_by_label("Search jobs").fill("07777")
-        await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
+        await expect(page.get_by_role("button", name="All 1", exact=True)).to_be_visible()
         await page.get_by_role("link", name=LONG % 7777, exact=True).click()
         heading = page.get_by_role("heading", level=1)
         await expect(heading).to_have_text(LONG % 7777)

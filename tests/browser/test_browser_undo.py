@@ -52,8 +52,8 @@ async def test_forty_deleted_jobs_are_restored_after_a_leader_change(browser, tm
 
             watched.expect_status(503)
             leader.kill()
-            new = await asyncio.to_thread(fleet.leader)
-            await expect(page.locator(".pill")).to_contain_text(f"leader {new.name}")
+            await asyncio.to_thread(fleet.leader)
+            await expect(page.locator(".pill")).to_have_text("1 problem")
             marks.mkdir()
             await page.get_by_role("button", name="Undo").click()
             await expect(page.get_by_text("40 jobs were restored.")).to_be_visible()

@@ -31,10 +31,11 @@ function score(setting, query) {
   const tiers = [title, `${words} ${textsOf(setting, "label, legend")}`, heading, textsOf(setting, ".hint, option")].map(wordsOf);
   const ranks = query.map((word) => tiers.findIndex((it) => beginsAny(it, word)));
   const found = ranks.filter((it) => it >= 0);
-  return { missing: query.length - found.length, rank: found.reduce((sum, it) => sum + it, 0), length: tiers[0].length };
+  const rank = found.reduce((sum, it) => sum + it, 0);
+  return { missing: query.length - found.length, rank, length: rank ? 0 : tiers[0].length };
 }
 
-/** Return the settings that match the most words of the query, the best first, and then the shortest title. */
+/** Return the settings that match the most words of the query, the best first, and of matching titles the shortest. */
 function search(settings, query) {
   const scored = settings.map((setting) => ({ setting, ...score(setting, query) }));
   const fewest = Math.min(query.length - 1, ...scored.map((it) => it.missing));

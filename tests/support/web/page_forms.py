@@ -94,7 +94,7 @@ FORMS = {
     "POST /settings/tokens/{id}/rotate": f"{SETTINGS}/tokens | menu nagios | press Rotate: nagios | press Rotate | see Copy the token now",
     "POST /settings/tokens/{id}/revoke": f"{SETTINGS}/tokens | menu nagios | press Revoke: nagios | press Revoke | see Token revoked",
     "POST /settings/secrets": f"{SETTINGS}/secrets | press Add secret | fill Name: API_KEY | fill Value: x1y2z3 | press Save secret | see Secret API_KEY saved",
-    "POST /settings/secrets/{name}/check": f"{SETTINGS}/secrets | press Add secret | fill Name: API_KEY | open Read the value from Vault or a file | fill From an external store: vault:kv/api#key | press Save secret | menu API_KEY | press Check: API_KEY | see Check of API_KEY",
+    "POST /settings/secrets/{name}/check": f"{SETTINGS}/secrets | press Add secret | fill Name: API_KEY | open Read the value from Vault or a command | fill From an external store: vault:kv/api#key | press Save secret | menu API_KEY | press Check: API_KEY | see Check of API_KEY",
     "POST /settings/secrets/{name}/delete": f"{SETTINGS}/secrets | menu API_KEY | press Delete: API_KEY | press Delete | see Secret API_KEY deleted",
     "POST /settings/retention": f"{SETTINGS}/retention | fill Days to keep: 400 | press Save retention | see Default retention saved",
     "POST /settings/label-limits": f"{SETTINGS}/label-limits | fill Limits: gpu=a100 2 | press Save limits | see Limits saved",
