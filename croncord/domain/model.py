@@ -328,7 +328,7 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """Secrets that runs receive as environment variables of the same name."""
     notify: Notify = Notify()
     expect_within_seconds: PositiveSeconds | None = None
-    """Missed-run alert: notify after this long without a success. Periods in which the schedule and
+    """Late alert: notify after this long without a success. Periods in which the schedule and
     calendars allow no run do not count."""
     must_end_by: Annotated[str, msgspec.Meta(max_length=64), since(2)] = ""
     """Deadline (SLA): a time such as `06:30` in the job's zone, or `2h` after the run was due."""

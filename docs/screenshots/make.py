@@ -27,6 +27,7 @@ WIDTH, HEIGHT = 1280, 800
 PAGES = {
     "overview": "/",
     "jobs": "/jobs",
+    "job": "/jobs/extract-stock",
     "discover": "/discover",
     "logs": "/logs?q=failed+to+connect",
     "schedule": "/schedule",
@@ -71,9 +72,9 @@ async def _shoot(browser: Browser, link: str) -> None:
         await _save(page, name)
 
     await page.goto("/workflows/daily-sales")
-    await _save(page, "workflow", height=1410)
-    await page.goto("/")
-    await page.get_by_role("link", name="extract-stock:").click()
+    await _save(page, "workflow", height=1150)
+    await page.goto("/jobs/extract-stock")
+    await page.get_by_role("link", name="Logs", exact=True).click()
     await _save(page, "run")
 
     await page.goto("/jobs/disk-check")

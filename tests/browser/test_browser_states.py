@@ -174,9 +174,9 @@ async def test_empty_pages_offer_the_next_step(browser):
         assert await faults_of(person, [path for path in PAGES if "backup" not in path]) == {}
         await person.play("/")
         steps = person.page.get_by_role("region", name="Getting started")
-        await expect(steps.get_by_role("button", name="Create and run")).to_be_visible()
-        for words in ("Write your own", "Add channel"):
-            await expect(steps.get_by_role("link", name=words, exact=True)).to_be_visible()
+        for words in ("New job", "Create and run"):
+            await expect(steps.get_by_role("button", name=words)).to_be_visible()
+        await expect(steps.get_by_role("link", name="Add channel")).to_be_visible()
 
 
 @pytest.mark.parametrize(

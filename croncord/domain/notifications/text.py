@@ -288,6 +288,8 @@ def _path(notification: Notification) -> str:
         return f"/sources/{notification.git_source}"
     if notification.adoption and not notification.job_id:
         return f"/discover?node={notification.node}"
+    if len({it.job_id for it in notification.problems if it.status == "new" and it.job_id}) > 1:
+        return "/"  # one run's page could not repair the other jobs
     has_no_record_yet = notification.state == "running" and not notification.node  # an external run
     if notification.run_id and not has_no_record_yet:
         return f"/runs/{notification.run_id}"

@@ -59,7 +59,7 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
         advice=f"croncord {command} {shlex.quote(job.name)}",
-        label="No result" if all(it.run.state == "lost" for it in failures) else "",
+        label="Lost" if all(it.run.state == "lost" for it in failures) else "",
         run_id=shown.run.id,
         since=min(it.since for it in failures),
         worsened_at=max(it.since for it in alerting or failures),

@@ -204,7 +204,7 @@ class RerunService:
     def _known_retry(self, run: Run) -> Run | None:
         if retry := self._run_history.get(_retry_id(run)):
             return retry  # the record outlasts the idempotency key
-        # A user opens an old alert, and retries a run that *Run again* has repaired since.
+        # A user opens an old alert, and continues from a run that a rerun has repaired since.
         records = workflow_records(self._state_client, self._run_history, run)
         last = records.last_try(run)
         is_repair = last.slot == run.slot and (last.is_open or last.did_work)

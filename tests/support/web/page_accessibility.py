@@ -12,6 +12,8 @@ PHONE, ZOOMED = {"width": 320, "height": 640}, {"width": 640, "height": 430}
 _STEPS_MAX = 400
 
 _UNFOLD = "document.querySelectorAll('details').forEach((it) => (it.open = true))"
+# Axe would take the controls that scroll behind this bar for its neighbours. `walk` checks what it covers.
+_UNSTICK = "document.querySelectorAll('.savebar').forEach((it) => (it.style.position = 'relative'))"
 # As a script of every later page, the source is sent and compiled once. It runs only when called.
 _LOADER = f"void (window.loadAxe = function () {{\n{Axe().axe_script}\n}});"
 # Measuring contrast is most of axe's work, and most text repeats: navigation, rows, labels. The look
@@ -117,6 +119,7 @@ async def faults_in(page, *, measures_all=False):
         await page.add_init_script(_LOADER)
         await page.evaluate(_LOADER)
     await page.evaluate(_UNFOLD)
+    await page.evaluate(_UNSTICK)
     found = []
     for scheme, rules in (("light", RULES), ("dark", COLOUR_RULES)):
         await page.emulate_media(color_scheme=scheme)
