@@ -12,7 +12,7 @@ from croncord.domain.runs.status import FAILURE_STATES, UNSUCCESSFUL_STATES
 from croncord.service.jobs.sorting import Entry, is_kept
 from croncord.service.jobs.views import job_state
 from croncord.service.paging import Position, bad_cursor
-from croncord.state.failures.reading import jobs_with_failures, unacknowledged_count
+from croncord.state.failures.reading import failing_job_set, unacknowledged_count
 from croncord.state.state import ClusterState
 
 JobsByKind = Mapping[str, AbstractSet[str]]
@@ -88,7 +88,7 @@ def _failing(state: ClusterState) -> set[str]:
     failed = set(state.failures.silent_counts).union(
         *(state.by_last_state[it] for it in FAILURE_STATES)
     )
-    for job_id in set(jobs_with_failures(state)) - failed:
+    for job_id in failing_job_set(state) - failed:
         if (job := state.jobs.get(job_id)) and unacknowledged_count(state, job):
             failed.add(job_id)
     return failed - state.paused_jobs

@@ -17,7 +17,7 @@ from croncord.service.implements import implements
 from croncord.service.jobs.views import busy_state
 from croncord.service.lookup import job_ids_by_tag, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.state.failures.reading import jobs_with_failures, still_failing
+from croncord.state.failures.reading import failing_job_set, still_failing
 from croncord.state.state import ClusterState
 
 JobIds = AbstractSet[str]
@@ -81,9 +81,9 @@ async def _worst_first(state: ClusterState, now: datetime) -> dict[str, JobIds]:
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
     failed = {str(it): set(state.by_last_state[it]) for it in UNSUCCESSFUL_STATES}
     skipped = set(state.by_last_state["skipped"])
-    async for job_id in paced(list(jobs_with_failures(state))):
-        job = state.jobs.get(job_id)
-        if job is not None and job_id not in failed[RunState.FAILED]:  # no state is worse
+    others = failing_job_set(state) - failed[RunState.FAILED]  # no state is worse
+    async for job_id in paced(others):
+        if job := state.jobs.get(job_id):
             for failure in still_failing(state, job, now):
                 failed.get(failure.run.state, skipped).add(job_id)
     return {

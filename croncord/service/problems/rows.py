@@ -13,7 +13,7 @@ from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.problems.grouping import ProblemRow, group_problems
 from croncord.service.problems.index import Problems
 from croncord.service.runs.failures import CurrentFailure
-from croncord.state.failures.reading import jobs_with_failures
+from croncord.state.failures.reading import failing_job_set
 from croncord.state.state import ClusterState
 
 MANY_FAILURES: Final = 2000
@@ -128,7 +128,7 @@ def _stamp(state: ClusterState, caller: Caller, found: Problems) -> object:
     if not sees_all(caller) or any(it.kind == "nodes" for it in found):
         return state.failures.digest, state.definitions_stamp, state.nodes.digest
     late = [it.job_id for group in found if group.kind == "late" for it in found[group]]
-    return state.failures.digest, [*map(state.jobs.get, (*jobs_with_failures(state), *late))]
+    return state.failures.digest, [*map(state.jobs.get, (*failing_job_set(state), *late))]
 
 
 def _lacks_record(failure: CurrentFailure) -> bool:

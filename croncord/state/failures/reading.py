@@ -5,6 +5,7 @@ Before `Rule.OPEN_FAILURES` they are derived from the job's result. The table st
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from datetime import date, datetime, timedelta
 from typing import Final
 
@@ -65,6 +66,13 @@ def has_succeeded_since(state: ClusterState, job_id: str, since: datetime) -> bo
     """Whether the job has, with whatever work."""
     succeeded_at = state.result_of(job_id).succeeded_at
     return succeeded_at is not None and succeeded_at >= since
+
+
+def failing_job_set(state: ClusterState) -> AbstractSet[str]:
+    """Like `jobs_with_failures`, but cheaper because it has no order."""
+    if state.has(Rule.OPEN_FAILURES):
+        return state.failures.counts.keys()
+    return set(jobs_with_failures(state))
 
 
 def jobs_with_failures(state: ClusterState) -> Iterable[str]:

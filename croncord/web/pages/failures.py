@@ -82,7 +82,8 @@ class FailurePages:
         row = rows.find(row_id, acknowledged=acknowledged)
         if row is None:
             return _InRow(set())
-        runs = {it.run.id for it in row.failures if it.matches("", acknowledged=acknowledged)}
+        failures = row.failures if wanted.until else ()  # without it, the page showed none
+        runs = {it.run.id for it in failures if it.matches("", acknowledged=acknowledged)}
         if given.get("occurrence") != occurrence_of(*row.problems):  # the page lacked some of them
             return _InRow(runs)
         alike = (it for it in row.problems if (it.acknowledgment is not None) == acknowledged)

@@ -28,6 +28,7 @@ from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import as_typed, zone_names
 from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import tags_for_visibility
 from croncord.service.jobs.check import field_errors
 from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.jobs.timeline import TimelineService
@@ -141,7 +142,9 @@ class JobEditor:
         fields = {**_NEW, "timezone": self._frame.choices(request).zone}
         fields["heartbeat"] = query.get("heartbeat") == "true"
         # A user who is limited to tags can only save a job that has one of them.
-        own_tags = [it for it in sorted(caller.granted_tags or ()) if caller.may_job("edit", [it])]
+        own_tags = [
+            it for it in sorted(tags_for_visibility(caller)) if caller.may_job("edit", [it])
+        ]
         fields["tags"] = own_tags[:1]
         if "from" in query:
             fields = to_builtins(await jobs.get(caller, query["from"]))

@@ -93,6 +93,7 @@ class RowView(NamedTuple):
     may_acknowledge: bool
     gives_up: bool
     acknowledged: Acknowledged | None
+    acknowledged_failures: int
 
 
 class ProblemList(NamedTuple):
@@ -154,6 +155,7 @@ class RowViews:
             may_acknowledge=self._may_acknowledge(row, mine, is_acknowledged=is_acknowledged),
             gives_up=not is_acknowledged and self.gives_up(mine),
             acknowledged=self._acknowledged(row) if is_acknowledged else None,
+            acknowledged_failures=sum(it.entry.acknowledgment is not None for it in row.failures),
         )
 
     async def _describe(

@@ -29,9 +29,12 @@ def run_entries(run: RunView, shown_attempt: int, problems: Sequence[OpenProblem
     """`problems` are those of the whole job: it has often failed again since the run of an alert."""
     own = entries.of_run(run)
     failure = next((it for it in problems if it.kind == "failure"), None)
+    others = [*entries.besides_failures(problems)]
     if failure and run.state not in (*OPEN_STATES, "succeeded"):
-        own = entries.with_problem(own, failure)
-    others = entries.besides_failures(problems)
+        if _shows(run, failure):
+            own = entries.with_problem(own, failure)
+        else:
+            others.insert(0, entries.of_problem(failure))
     if shown := next(
         (it for it in run.attempts if it.number == shown_attempt != run.attempt), None
     ):
@@ -39,6 +42,11 @@ def run_entries(run: RunView, shown_attempt: int, problems: Sequence[OpenProblem
     if run.state in OPEN_STATES:
         return [*entries.of_active_run(run), *others]
     return [own, *others]
+
+
+def _shows(run: RunView, failure: OpenProblem) -> bool:
+    """Whether the run's entry has the error that acknowledging the failure would cover."""
+    return failure.run_id == run.id or (bool(failure.detail) and failure.detail == run.error)
 
 
 def rerun_of(run: RunView, job: JobAnswer | None, group_action: str, *, is_step: bool) -> Rerun:

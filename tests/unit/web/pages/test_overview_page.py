@@ -190,5 +190,5 @@ async def test_a_stopped_rollout_is_continued_as_a_whole(page_client):
     await page_client.sign_in()
     page = await page_client.text("/")
     assert re.match("crm failed in 1 run, and 1 more not done · .* Exit code 1 Rerun", *rows(page))
-    assert "run groups continue as a whole" in page
+    assert "A workflow or run group continues from there" in page
     assert f'href="/runs/{canary}">Show run<' in page

@@ -81,5 +81,5 @@ async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(page_client
 
 async def test_only_the_cluster_tab_states_the_fault_tolerance(page_client):
     await page_client.sign_in()
-    assert "tolerate" not in await page_client.text("/")
-    assert "tolerate" in await page_client.text("/cluster")
+    assert not re.search("tolerate|quorum|voter", await page_client.text("/"))
+    assert "The cluster has a single voter." in await page_client.text("/cluster")

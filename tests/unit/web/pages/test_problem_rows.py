@@ -85,6 +85,28 @@ async def test_a_node_is_acknowledged_with_its_jobs_until_another_joins(backend,
     assert rows(await page_client.text("/"))[0].startswith("Node n2 is down")
 
 
+async def test_acknowledging_a_node_leaves_runs_that_were_lost_since(backend, page_client):
+    await page_client.sign_in()
+    late = await backend.job("late", expect_within_seconds=60, target={"nodes": ["n2"]})
+    await backend.job("pay")
+    run = await backend.run("pay")
+    await backend.launch(run.id, node="n2")
+    await mark(backend, down=("n2",))
+    await alarm(backend, late=(late.id,))
+    shown = await form(page_client, "acknowledge")
+    await backend.lose(run.id)
+    assert "pay" not in await submit(page_client, *shown)
+    assert await groups(backend, job="pay")
+
+
+@pytest.mark.usefixtures("outage")
+async def test_an_open_row_leads_to_its_acknowledged_failures(backend, page_client):
+    run = (await groups(backend, job="b"))[0].failures[0].run
+    await submit(page_client, "/failures/acknowledge", {"run": run})
+    page = await page_client.text(link(await page_client.text("/"), "1 failure acknowledged"))
+    assert "Unacknowledge: b" in page
+
+
 @pytest.mark.usefixtures("outage")
 async def test_lost_runs_stay_listed_when_their_node_is_back(backend, page_client):
     await mark(backend, up=("n2",))

@@ -1,7 +1,10 @@
 import re
+from datetime import timedelta
 
 import pytest
 
+from croncord.domain.runs.lifecycle import RunState
+from tests.support.backend.many_jobs import row
 from tests.support.web.page_client import check_html, open_pages
 
 
@@ -49,3 +52,16 @@ async def test_what_is_no_time_is_said_next_to_the_field(page_client):
     check_html(page)
     assert 'id="at-error"' in page
     assert "&lt;soon&gt;" in page
+
+
+async def test_a_time_without_a_run_is_not_answered_with_the_nearest_result(page_client):
+    backend = page_client.backend
+    job = backend.replica.state.job_named("backup")
+    due = (backend.clock.now() - timedelta(days=1)).replace(
+        hour=3, minute=0, second=0, microsecond=0
+    )
+    backend.run_history.put([row(job, due, RunState.SUCCEEDED, None)])
+    await backend.run_history.flush()
+    page = await page_client.text(f"/jobs/backup/why?at={due:%F}T06:00")
+    assert "<strong>No run was scheduled for" in page
+    assert "The nearest run is below." in page

@@ -33,15 +33,12 @@ async def test_the_cards_tell_a_rerun_from_the_run_that_it_repeats(page_client):
     await page_client.sign_in()
 
     async def rerun(state):
-        backend.clock.step(600)
         path = (await page_client.post(f"/runs/{original}/rerun")).headers["Location"]
-        requested = backend.clock.now()
         await backend.launch(path.removeprefix("/runs/"))
         await backend.finish(path.removeprefix("/runs/"), state)
-        return requested
 
-    requested = await rerun("failed")
-    assert f"rerun today {requested:%H:%M}" in (await card_of(page_client, "/jobs/backup")).text
+    await rerun("failed")
+    assert "Exit code 1, rerun " in (await card_of(page_client, "/jobs/backup")).text
     assert (await card_of(page_client, f"/runs/{original}")).primary == ["Rerun"]
     await rerun("succeeded")
     card = await card_of(page_client, f"/runs/{original}")

@@ -42,6 +42,17 @@ async def test_superseded_run_acknowledges_and_mutes_its_job(backend, page_clien
     await submit(page_client, path, "/jobs/a/unmute")
 
 
+async def test_an_old_run_shows_a_newer_error_beside_its_buttons(backend, page_client):
+    await page_client.sign_in()
+    await fail(backend, "a", error="old error")
+    path = f"/runs/{await newest_failure(backend, 'a')}"
+    await backend.ran("a")
+    await fail(backend, "a", error="new error")
+    own, _, other = (await page_client.text(path)).partition('class="further')
+    assert "Acknowledge" not in own
+    assert "new error" in other.lower().partition("acknowledge")[0]
+
+
 async def test_jobs_with_the_same_error_are_counted_and_rerun(backend, page_client):
     await page_client.sign_in()
     await fail(backend, "a", "b", "c")
