@@ -26,7 +26,7 @@ async def test_a_run_group_is_created_killed_and_continued(browser):
         await person.play(
             "/jobs/new | fill Name: shops | fill Script: true | add Items"
             " | fill Items: eu, us | fill Canary runs: 1 | press Save and run"
-            " | press Kill group | press Kill group | see 2 killed | press Continue group"
+            " | press Kill group | press Kill group | see 2 killed | press Rerun group"
         )
         state = person.backend.replica.state
         runs = state.runs_of_job(state.job_named("shops").id)
