@@ -59,7 +59,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "pause": Action(
         "Pause",
         "paused",
-        "Until you resume the jobs, pending runs are held and due times skipped. Running scripts continue.",
+        "During the pause, pending runs are held and due times skipped. Running scripts continue.",
         _pause,
         takes_end=True,
     ),
