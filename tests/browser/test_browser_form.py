@@ -584,7 +584,7 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     )
     await page.get_by_label("Name", exact=True).fill("picked")
     await page.get_by_text("Job file", exact=True).click()
-    await button(page, "Copy as job file").click()
+    await button(page.locator(".job-file"), "Copy as job file").click()
     await expect(button(page, "Copied")).to_be_visible()
     (copied,) = json.loads(await page.locator("#job-file").text_content())["jobs"]
     await page.evaluate("() => { fetch = window.online; }")
