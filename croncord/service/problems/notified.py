@@ -36,7 +36,7 @@ from croncord.state.notifications.outbox import (
 )
 from croncord.state.notifications.reports import REPORTED, Reported
 from croncord.state.state import ClusterState
-from croncord.text.format import plural
+from croncord.text.format import plural, series
 
 _Status = Literal["notified", "queued", "dropped", "unsent", "unknown"]
 _CLOCK_OFFSET: Final = timedelta(seconds=2)
@@ -229,8 +229,7 @@ class _Names(NamedTuple):
         is_allowed = self.caller.may("operator") or all(it in self.own for it in channels)
         if not is_allowed or len(channels) > _NAMED_MAX:
             return plural(len(channels), "channel")
-        *first, last = sorted(channels)
-        return f"{', '.join(first)} and {last}" if first else last
+        return series(sorted(channels))
 
 
 def _incident_of(problem: Problem) -> str:

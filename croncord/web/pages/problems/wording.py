@@ -13,6 +13,7 @@ from croncord.service.problems.problem import Problem
 from croncord.service.runs.failures import CurrentFailure
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
+from croncord.text.format import series
 from croncord.web.format import exit_words, sentence
 
 _NAMED_MAX: Final = 3
@@ -31,8 +32,7 @@ def list_names(names: Sequence[str]) -> str:
     """Return "a, b and c", or "a, b and 7 more"."""
     if len(names) > _NAMED_MAX:
         names = [*names[: _NAMED_MAX - 1], f"{len(names) - _NAMED_MAX + 1:,} more"]
-    *first, last = names
-    return f"{', '.join(first)} and {last}" if first else last
+    return series(names)
 
 
 def row_name(row: ProblemRow) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from croncord.domain.notifications.inherited import CHANNELS, EVENTS
+from croncord.text.format import series
 from croncord.web.format import duration
 from croncord.web.pages.jobs.form import Typed
 
@@ -43,13 +44,13 @@ def _subject(channels: Sequence[str]) -> str:
         return f"{channels[0]} is"
     if len(channels) > _CHANNELS_NAMED:
         return f"{len(channels)} channels are"
-    return f"{_series(channels, 'and')} are"
+    return f"{series(channels)} are"
 
 
 def _conditions(typed: Typed, events: Sequence[str]) -> str:
     conditions = []
     if outcomes := [*_outcomes(typed, events)]:
-        conditions.append(f"if a run {_series(outcomes, 'or')}")
+        conditions.append(f"if a run {series(outcomes, 'or')}")
     if "late" in events and (lateness := _lateness(typed)):
         conditions.append(lateness)
     return ", or ".join(conditions)
@@ -84,8 +85,3 @@ def _lateness(typed: Typed) -> str:
 def _period(text: str) -> str:
     """Format a stored duration, which is in seconds. A typed one has its unit."""
     return duration(int(text)) if text.isdecimal() and len(text) < 10 else text
-
-
-def _series(words: Sequence[str], conjunction: str) -> str:
-    *first, last = words
-    return f"{', '.join(first)} {conjunction} {last}" if first else last
