@@ -86,6 +86,13 @@ def guest_steps():
             yield Step(f"{it.name}-{debian}", f"CRONCORD_TEST_DEBIAN={debian} {it.command}")
 
 
+def server_steps(suite, *files):
+    """Yield the steps of these files again, for hosts that have what real servers have."""
+    for it in files_of(suite, files):
+        if it.is_default:
+            yield Step(f"{it.name}-server", f"CRONCORD_TEST_VARIANT=server {it.command}")
+
+
 def container_steps():
     selections = {
         "jobs": "tests/unit tests/cluster",
@@ -124,11 +131,13 @@ STEPS = [
     Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),
     *(Step(f"previous/{it}", f"{PREVIOUS} {it} {IN_PARALLEL}") for it in SUITES),
     *guest_steps(),
+    *server_steps("guest", "shutdown"),
     Step(
         "rollout/build",
         f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5 latest_package",
     ),
     *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "role-restore"}),
+    *server_steps("rollout", "adoption", "adopted-services", "discovery-timers", "migration"),
     *files_of("hosts"),
     Step("kubernetes/build", f"{PYTHON} -m tests.containers.build_images"),
     *files_of("kubernetes", {"lifecycle", "recovery"}),

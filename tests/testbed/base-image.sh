@@ -5,6 +5,9 @@
 #
 # SUITE defaults to bookworm. Images are stored in CRONCORD_TEST_CACHE (/var/cache/croncord-tests).
 # A change of the options below builds a new image. To get newer Debian packages, delete the image.
+#
+# With CRONCORD_TEST_VARIANT=server, hosts and guests also get what real servers have: needrestart in automatic mode
+# (Ubuntu), unattended-upgrades, a mail transport, and pam_systemd in cron's stack (RHEL).
 set -euo pipefail
 . "$(dirname "$0")/common.sh"
 
@@ -14,6 +17,14 @@ apt-get download $(apt-cache depends linux-image-cloud-amd64 | sed -n "s/.*Depen
 dpkg --fsys-tarfile linux-image*.deb | tar -x --keep-directory-symlink -C /
 depmod $(ls /lib/modules)
 ln -sr /boot/vmlinuz-* /vmlinuz'
+
+CONFIGURE_SERVER='echo "\$nrconf{restart} = q(a);" >/etc/needrestart/conf.d/automatic.conf
+echo "session optional pam_systemd.so" >>/etc/pam.d/cron
+echo localhost >/etc/mailname'
+SERVER=(
+  "--include=cron,libpam-systemd,needrestart,unattended-upgrades,exim4-daemon-light,bsd-mailx"
+  "--customize-hook=chroot \"\$1\" sh -ec '$CONFIGURE_SERVER'"
+)
 
 kind=${1:-} suite=${2:-bookworm}
 case $kind in
@@ -29,6 +40,11 @@ case $kind in
   ) ;;
   container) options=(--variant=minbase) ;;
   *) usage ;;
+esac
+case ${CRONCORD_TEST_VARIANT:-minimal} in
+  minimal) ;;
+  server) [ "$kind" = container ] || options+=("${SERVER[@]}") ;;
+  *) fail "CRONCORD_TEST_VARIANT must be minimal or server, not '$CRONCORD_TEST_VARIANT'." ;;
 esac
 image=$CACHE/images/$kind-$suite-$(sha256sum <<<"${options[*]}" | cut -c-8)
 

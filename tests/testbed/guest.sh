@@ -12,6 +12,7 @@
 # The exit status is the script's, 124 after the timeout, or 125 if the guest stopped before the script finished.
 #
 # CRONCORD_TEST_GUEST_SECONDS  the timeout for all boots together; default: 1800
+# CRONCORD_TEST_VARIANT        `server` adds what real servers have; see base-image.sh
 set -euo pipefail
 . "$(dirname "$0")/common.sh"
 

@@ -14,6 +14,7 @@
 # Each host is a systemd-nspawn container with its own systemd, sshd and IP address. The hosts share a
 # network namespace without a route to the outside, so copy in what you want to install.
 # For a second set of hosts at the same time, set CRONCORD_TEST_LAB to any name.
+# With CRONCORD_TEST_VARIANT=server, new hosts get what real servers have; see base-image.sh.
 set -euo pipefail
 shopt -s nullglob
 . "$(dirname "$0")/common.sh"
