@@ -85,20 +85,24 @@ def read_crontab(text: str, *, system: bool, cron: Cron = DEBIAN) -> list[Line]:
 
 def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
     """Detect a crontab's implementation: `likely`, unless another accepts more lines."""
-    fewest, best = _unsupported_count(text, likely, system=system), likely
+    # The others may reject fewer lines, but only because they ignore the time zone.
+    if _sets_times(text, system=system):
+        return CRONIE
+    fewest, best = _rejected_count(text, likely, system=system), likely
     for cron in (CRONIE, BSD):
-        if fewest and (count := _unsupported_count(text, cron, system=system)) < fewest:
+        if fewest and (count := _rejected_count(text, cron, system=system)) < fewest:
             fewest, best = count, cron
     return best
 
 
-def _unsupported_count(text: str, cron: Cron, *, system: bool) -> int:
-    """Count the lines that an implementation does not support."""
-    return sum(
-        isinstance(line, Refusal)
-        or (isinstance(line, Assignment) and line.name in _TIMES and not cron.has_zones)
-        for line in read_crontab(text, system=system, cron=cron)
-    )
+def _sets_times(text: str, *, system: bool) -> bool:
+    """Whether CRON_TZ or RANDOM_DELAY has a value. Debian's rules accept even an invalid one."""
+    lines = read_crontab(text, system=system, cron=DEBIAN)
+    return any(isinstance(it, Assignment) and it.name in _TIMES and it.value for it in lines)
+
+
+def _rejected_count(text: str, cron: Cron, *, system: bool) -> int:
+    return sum(isinstance(it, Refusal) for it in read_crontab(text, system=system, cron=cron))
 
 
 def _as_never_run(lines: list[Line], cron: Cron) -> list[Line]:
@@ -181,8 +185,9 @@ def _assign(name: str, value: str, settings: _Settings, cron: Cron) -> list[str]
     if not is_known:
         return [f"ignored: {cron.name} does not support {name}"]
     if name == "CRON_TZ":
-        settings.timezone = _zone(value)
-        return [f"the schedules below use the time zone {settings.timezone}, as in cronie"]
+        settings.timezone = _zone(value) if value else ""
+        zone = f"the time zone {settings.timezone}" if value else "the default time zone"
+        return [f"the schedules below use {zone}, as in cronie"]
     if name == "RANDOM_DELAY":
         settings.jitter_seconds = _minutes(value) * 60
         return [
@@ -239,6 +244,10 @@ def _entry(
         line = line[1:].lstrip(" \t")
         notes.append(_log_prefix_note(cron, system=system))
     schedule, rest = _schedule(line, settings.timezone or "UTC", cron, notes)
+    if settings.assigned.get("CRON_TZ") and not cron.has_zones and schedule != "@manual":
+        notes.append(
+            f"the schedule uses the default time zone, because {cron.name} ignores CRON_TZ"
+        )
     user = ""
     if system:
         word, rest = _word(rest)
