@@ -10,7 +10,7 @@ from croncord.domain.feature_level import since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import jitter_seconds
-from croncord.domain.runs.lifecycle import MaybeReason, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import REASONS_SINCE_7, MaybeReason, Reason, RunState, Trigger
 from croncord.domain.runs.record import Kill, Run, milliseconds, run_id, tick_key
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
@@ -76,7 +76,7 @@ class Delegation(Value, frozen=True, kw_only=True):
     """The keys in `BACKLOG` that may have its unreported times."""
     excess: int = 0
     """How many more times it has lately reported than one per second of the schedule."""
-    stops: tuple[tuple[Instant, MaybeReason], ...] = ()
+    stops: Annotated[tuple[tuple[Instant, MaybeReason], ...], REASONS_SINCE_7] = ()
     """Each time at which the job was paused or deleted, or no longer so, since the recall."""
     kill: Kill | None = None
     """From a deletion, for the runs that the node has yet to report."""

@@ -22,7 +22,13 @@ from msgspec import inspect
 from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
 from croncord.domain.calendar_model import DATE_PATTERN, TIMES_PATTERN
 from croncord.domain.feature_level import drop_unset
-from croncord.domain.model import IONICE_PATTERN, LOCK_PATTERN, PERCENT_PATTERN, UMASK_PATTERN
+from croncord.domain.model import (
+    IONICE_PATTERN,
+    LOCK_PATTERN,
+    LOG_TEXT_PATTERN,
+    PERCENT_PATTERN,
+    UMASK_PATTERN,
+)
 from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
 from croncord.text.parsing import parse_list
@@ -47,6 +53,7 @@ _PATTERNS = types.MappingProxyType(
         CHANNEL_PATTERN: "must be letters, digits and `._-`, beginning with a letter or digit",
         ADDRESS_PATTERN: "must be an email address such as ops@example.com",
         NODE_LABEL_PATTERN: "must be a label and its value, such as disk=ssd",
+        LOG_TEXT_PATTERN: "must be one line without control characters",
         LOCK_PATTERN: (
             "must be a lock name (letters, digits and `._-`), optionally followed by a count, as in `disk:3`"
         ),

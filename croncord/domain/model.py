@@ -200,6 +200,11 @@ class ExitCodes(Value, frozen=True, kw_only=True):
     """A failure that is not retried."""
 
 
+LOG_TEXT_PATTERN = r"^[^\x00-\x08\x0a-\x1f\x7f]+$"
+LogText = Annotated[str, msgspec.Meta(min_length=1, max_length=200, pattern=LOG_TEXT_PATTERN)]
+LogTexts = Annotated[tuple[LogText, ...], msgspec.Meta(max_length=20)]
+
+
 class BusinessDays(Value, frozen=True, kw_only=True):
     """The days that schedules and `wait_for` count as business days."""
 
@@ -363,6 +368,10 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """The cron whose variables, limits and account checks each run gets from its host."""
     autonomous: Annotated[bool, since(6)] = False
     """Its node starts the scheduled runs itself, also without the cluster."""
+    fail_on_text: Annotated[LogTexts, since(7)] = ()
+    """A run fails if a line of its log contains one of these texts."""
+    warn_on_text: Annotated[LogTexts, since(7)] = ()
+    """A successful run has a warning if a line of its log contains one of these texts."""
 
     @property
     def has_ping_schedule(self) -> bool:

@@ -304,6 +304,15 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         ),
         guide="reference/run-details#cluster-delay",
     ),
+    Reason.LOG_TEXT: ReasonInfo(
+        states=(RunState.FAILED,),
+        explanation="its log contains a text that the job counts as a failure",
+        label="its log contains a failure text",
+        rule="fail_on_text",
+        words="its log contains a failure text",
+        advice="Read the run's error, which is that line.",
+        guide="jobs/exit-codes#texts-in-the-log",
+    ),
     Reason.WARNING: ReasonInfo(
         states=(RunState.SUCCEEDED,),
         explanation="the job counts this exit code as a warning",

@@ -186,6 +186,8 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     ping_grace_seconds: int | None = None
     run_like: str = ""
     autonomous: bool = False
+    fail_on_text: list[str] = msgspec.field(default_factory=list)
+    warn_on_text: list[str] = msgspec.field(default_factory=list)
 
     @property
     def schedules(self) -> list[str]:

@@ -419,6 +419,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     log_bytes: int
     on_limit: Literal["truncate", "kill"] = "truncate"
     """The action to take when the log exceeds `log_bytes`."""
+    fail_on_text: tuple[str, ...] = ()
+    warn_on_text: tuple[str, ...] = ()
     memory_bytes: int | None = None
     processes: int | None = None
     open_files: int | None = None
@@ -486,6 +488,8 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     """The last lines of the log."""
     error: str = ""
     """The log line that explains an unsuccessful end."""
+    has_failure_text: bool = False
+    """Whether `error` is a line with one of the job's `fail_on_text`."""
     execution: Execution | None = None
     files: RunFiles = NO_FILES
     image_digest: str = ""

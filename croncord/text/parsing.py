@@ -85,6 +85,11 @@ def parse_list(text: str) -> list[str]:
     return [bare(entry) for entry in _entries(text.removeprefix(BOM))]
 
 
+def text_lines(text: str) -> list[str]:
+    """Return the lines that are not blank, each as it is."""
+    return [line for line in re.split(r"[\r\n]", text.removeprefix(BOM)) if line.strip()]
+
+
 def has_comma_of_prose(text: str) -> bool:
     """Whether `parse_list` splits at a comma that a space follows, as in `Smith, John`."""
     return bool(re.search(r", +[^\s,]", _ENTRY.sub(lambda it: re.sub(r"\S", "x", it[0]), text)))

@@ -99,6 +99,18 @@ def test_worker_restarts_and_runs_while_all_members_are_off(member, worker):
     wait_for(lambda: not list(worker.data_dir.glob("runs/**/*.1")), what="the runs to be deleted")
 
 
+def test_log_text_fails_a_run_that_ended_while_all_members_were_off(member, worker):
+    job = Job(member, worker, "echo Fatal error: no database", fail_on_text="Fatal error")
+    member.kill()
+    unreported = job.more(3)[1]
+    assert worker.stop() == 0
+    worker.start()
+    member.start()
+    run = member.fleet.wait_run(unreported, "succeeded", "failed", node=member)
+    assert (run["state"], run["reason"], run["exit_code"]) == ("failed", "log_text", 0)
+    assert run["error"] == "Fatal error: no database"
+
+
 def test_member_restarts_and_runs_without_a_quorum(own_fleet):
     node, *others = own_fleet.nodes
     job = Job(others[0], node)

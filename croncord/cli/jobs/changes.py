@@ -17,12 +17,13 @@ from croncord.domain.notifications.model import DEFAULT_KINDS, NotifySettings, R
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Operation, ReadInput, View
 from croncord.operations import jobs as ops
+from croncord.text.parsing import text_lines
 
 Job = Mapping[str, Any]
 Inherited = Mapping[str, Sequence[str]]
 """What a job's empty lists stand for, by field, as far as that is known."""
 
-_LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind is Kind.LIST)
+_LISTS: Final = tuple(it for it in FIELDS if it.option and it.typed.kind in (Kind.LIST, Kind.LINES))
 _HELP: Final = MappingProxyType(
     {
         EVENTS: ("an event", "those that the job sends now"),
@@ -42,7 +43,7 @@ _GET_SETTINGS: Final = Operation("GET /api/v1/notifications/settings", ReadInput
 
 
 def add_list_options(parser: argparse.ArgumentParser) -> None:
-    """Add `--add-tag`, `--remove-tag` and the same pair for each other list of names."""
+    """Add `--add-tag`, `--remove-tag` and the same pair for each other list of names or texts."""
     group = parser.add_argument_group("options that change single entries of a list (repeatable)")
     for field in _LISTS:
         entry, target = _HELP.get(field.name, ("an entry", f"`{field.name}`"))
@@ -51,7 +52,7 @@ def add_list_options(parser: argparse.ArgumentParser) -> None:
                 f"--{verb}-{field.option.removeprefix('--')}",
                 dest=f"{verb} {field.name}",
                 action="extend",
-                type=entries,
+                type=entries if field.typed.kind is Kind.LIST else text_lines,
                 metavar="EVENT" if "|" in field.value else field.value,
                 help=f"{verb} {entry} {preposition} {target}",
             )

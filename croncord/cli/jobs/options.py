@@ -36,7 +36,7 @@ from croncord.domain.jobs.field_text import (
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
-from croncord.text.parsing import parse_list, parse_pairs
+from croncord.text.parsing import parse_list, parse_pairs, text_lines
 
 _FIELDS: Final = tuple(it for it in FIELDS if it.option and it.name != "container.command")
 """The fields that have their own option. What `--command` sets depends on the job."""
@@ -50,6 +50,7 @@ _LIST_READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
     {
         Kind.PAIRS: option_type(lambda text: [*parse_pairs(text).items()]),
         Kind.LIST: entries,
+        Kind.LINES: text_lines,
         Kind.CODES: option_type(parse_exit_codes),
     }
 )
@@ -95,7 +96,7 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
 
 
 def _add_option(group: Any, field: JobField, *, new: bool) -> None:
-    replaces = not new and field.typed.kind in {Kind.LIST, Kind.CODES, Kind.OWN}
+    replaces = not new and field.typed.kind in {Kind.LIST, Kind.LINES, Kind.CODES, Kind.OWN}
     group.add_argument(
         field.option,
         *_ALIASES.get(field.name, ()),

@@ -73,8 +73,8 @@ GROUPS: Final = (
             "notify.after_failures notify.ignore_unusual notify.muted",
         ),
         Section(
-            "exit_codes", "Exit codes", "jobs/exit-codes",
-            "exit_codes.success exit_codes.warning exit_codes.nothing exit_codes.no_retry",
+            "exit_codes", "Exit codes and log texts", "jobs/exit-codes",
+            "fail_on_text warn_on_text exit_codes.success exit_codes.warning exit_codes.nothing exit_codes.no_retry",
         ),
     )),
     Group("resources", "Nodes and resources", (

@@ -33,6 +33,8 @@ class Kind(StrEnum):
     TIME = "time"
     TICK = "tick"
     LIST = "list"
+    LINES = "lines"
+    """A list of exact texts, so commas, quotes and spaces are part of an entry."""
     PAIRS = "pairs"
     CODES = "codes"
     """A list of exit codes."""
@@ -91,6 +93,8 @@ _OF_HEARTBEATS: Final = frozenset(
 
 ARGUMENT_LISTS: Final = ("container.command", "container.args")
 """The lists that users read and write as one line, quoted as in a shell."""
+
+LOG_TEXTS: Final = ("fail_on_text", "warn_on_text")
 
 FIELDS: Final = (
     JobField("name", "Name", about="unique name of the job"),
@@ -264,6 +268,16 @@ FIELDS: Final = (
     JobField(
         "wait_expired", "If the wait expires", "--wait-expired", "", "what to do when --wait-until has passed", "",
         (("miss", "Record the run as missed"), ("skip", "Skip the run"), ("run", "Run anyway")),
+    ),
+    JobField(
+        "fail_on_text", "Fail on text", "--fail-on-text", "TEXT",
+        "fail a run whose log contains this exact text, whatever its exit code; repeatable",
+        "The run fails if its log contains one of these texts, even with exit code 0. One per line; case matters.",
+    ),
+    JobField(
+        "warn_on_text", "Warn on text", "--warn-on-text", "TEXT",
+        "give a successful run a warning if its log contains this exact text; repeatable",
+        "The run succeeds with a warning if its log contains one of these texts. One per line; case matters.",
     ),
     JobField(
         "exit_codes.success", "Success exit codes", "--exit-codes-success", "CODES",
@@ -549,6 +563,8 @@ def _readable(field: JobField, value: Any) -> Any:
         return [*map(wait_condition_text, value)]
     if field.name in ARGUMENT_LISTS:
         return command_text(value)
+    if field.typed.kind is Kind.LINES:
+        return [f"“{it}”" for it in value]
     if field.typed.kind is Kind.SPAN and value:
         return f"{value} s"
     if field.typed.kind is Kind.SIZE and value:
@@ -601,6 +617,8 @@ def _level(name: str) -> int:
 def _typed(name: str) -> Typed:
     if name in {"script", "schedule", "after", "parameters", "wait_for", *ARGUMENT_LISTS}:
         return Typed(Kind.OWN)
+    if name in LOG_TEXTS:
+        return Typed(Kind.LINES)
     found = _without_metadata(_types_along(name)[-1])
     may_be_none = isinstance(found, inspect.UnionType)
     if isinstance(found, inspect.UnionType):

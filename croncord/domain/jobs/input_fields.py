@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from croncord.domain.fields import field_types
 from croncord.domain.jobs.container_rules import NETWORK_NAME_HINT
-from croncord.domain.jobs.field_table import Kind, fields_of_kind
+from croncord.domain.jobs.field_table import LOG_TEXTS, Kind, fields_of_kind
 from croncord.domain.jobs.field_text import dependency, parse_command, wait_condition
 from croncord.domain.jobs.misread_values import DEADLINE_FIELDS
 from croncord.domain.jobs.parameters import as_text, with_texts
@@ -72,6 +72,7 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
             entries = [entries]
         if isinstance(entries, list | tuple):
             full[name] = [parse(it) if isinstance(it, str) else it for it in entries]
+    full |= {name: [full[name]] for name in LOG_TEXTS if isinstance(full.get(name), str)}
     if isinstance(fan_out := full.get("for_each"), list | tuple):
         fan_out = {"items": fan_out}
     if isinstance(fan_out, Mapping) and isinstance(items := fan_out.get("items"), list | tuple):

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from croncord.domain.jobs.field_table import LOG_TEXTS
 from croncord.domain.jobs.file_pattern import date_formats
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError
@@ -35,6 +36,17 @@ _IN_AWAITED_PATHS: Final = (
 _IN_OTHER_PATHS: Final = tuple(
     (pattern, "Write the full path, because nothing in it is expanded")
     for pattern in (_VARIABLE, _DATE_TEXT, re.compile(r"\{date\b|\*"))
+)
+_PATTERN_SYNTAX: Final = re.compile(
+    r"""
+      (?<=\w) \\?\| (?=\w)             # ERROR|FATAL
+    | (?<!\.) \.[*+]                   # failed.*backup
+    | \A\^ | (?<=\w)\$\Z               # ^ERROR, failed$
+    | \\[bds]\b | \\[.\[] | \(\?i\)    # \d+, \[ERROR\], (?i)error
+    | \A\*(?=\w) | (?<=\w)\*\Z         # *failed*
+    | \[[A-Z][a-z]\] (?=[a-z])         # [Ee]rror
+    """,
+    re.VERBOSE,
 )
 
 
@@ -83,6 +95,21 @@ def _doubts(spec: JobSpec) -> Iterator[_Doubt]:
         if doubt := _unseen_characters("for_each.items", item):
             yield doubt
             break
+    for field in LOG_TEXTS:
+        for text in getattr(spec, field):
+            yield from _unlikely_log_text(field, text)
+
+
+def _unlikely_log_text(field: str, text: str) -> Iterator[_Doubt]:
+    """Find texts that would never match, so that failures would pass unnoticed."""
+    if not text.strip():
+        yield _Doubt(field, text, "has nothing but spaces. Remove it", is_mistake=True)
+    elif found := _PATTERN_SYNTAX.search(text):
+        explanation = f"contains '{found[0]}', which is taken literally. Give each text on its own, without a pattern"
+        yield _Doubt(field, text, explanation)
+    # A space on each side is how one asks for a whole word.
+    elif doubt := _unseen_characters(field, text.strip() if text[0] == text[-1] else text, "text"):
+        yield doubt
 
 
 def _clock_without_colon(field: str, text: str) -> Iterator[_Doubt]:
@@ -122,11 +149,11 @@ def _literal_text(
         yield doubt
 
 
-def _unseen_characters(field: str, text: str) -> _Doubt | None:
+def _unseen_characters(field: str, text: str, noun: str = "name") -> _Doubt | None:
     if invisible := _INVISIBLE.search(text):
         found = f"contains the invisible character U+{ord(invisible[0]):04X}"
     elif text != text.strip():
         found = "begins or ends with a space"
     else:
         return None
-    return _Doubt(field, text, f"{found}. Remove it, unless it is part of the name")
+    return _Doubt(field, text, f"{found}. Remove it, unless it is part of the {noun}")

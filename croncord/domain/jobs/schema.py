@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import msgspec
 
+from croncord.domain.jobs.field_table import LOG_TEXTS
 from croncord.domain.jobs.validation import READ_ONLY
 from croncord.domain.model import JobSpec
 from croncord.domain.spellings import SECONDS_SUFFIX, SIZE_SUFFIXES
@@ -103,6 +104,8 @@ def job_schema() -> Schema:
     for name in ("after", "wait_for"):
         properties[name]["items"] = _or(properties[name]["items"], {"type": "string"})
         properties[name] = _or(properties[name], {"type": "string"})
+    for name in LOG_TEXTS:
+        properties[name] = _or(properties[name], properties[name]["items"])
     items, variables = defs["ForEach"]["properties"]["items"], properties["environment"]
     items["items"] = _or(items["items"], {"type": "number"})
     variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})

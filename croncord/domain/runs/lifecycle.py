@@ -219,6 +219,8 @@ class Reason(StrEnum):
     UNREPORTED = "unreported"
     """The node of an autonomous job has not reported this scheduled time. The script may have run,
     or may still be running."""
+    LOG_TEXT = "log_text"
+    """The exit code meant success, but the log contains one of the job's `fail_on_text`."""
 
 
 WITHOUT_NODE = frozenset(
@@ -246,6 +248,7 @@ _SINCE_4 = since(
 )
 _SINCE_5 = since(5, "file_replaced", "rollout_held", "node_stopped")
 _SINCE_6 = since(6, "host_off", "unreported")
-KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]
+REASONS_SINCE_7 = since(7, "log_text")
+KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]
 """A reason with its feature level marks, for fields of the replicated state."""
-MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6]
+MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]

@@ -77,6 +77,7 @@ def result_of(
         image_digest=end.image_digest,
         kill_proof=end.kill_proof,
         error=end.error,
+        has_failure_text=end.has_failure_text,
         execution=end.execution,
     )
 

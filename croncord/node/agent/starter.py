@@ -270,6 +270,8 @@ def launch_request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchReque
         kill_grace_seconds=spec.kill_grace_seconds,
         log_bytes=min(spec.limits.log_bytes, spec.retention.bytes or spec.limits.log_bytes),
         on_limit=spec.limits.on_limit,
+        fail_on_text=spec.fail_on_text,
+        warn_on_text=spec.warn_on_text,
         memory_bytes=spec.limits.memory_bytes,
         processes=spec.limits.processes,
         open_files=spec.limits.open_files,

@@ -164,7 +164,7 @@ class ContainerShim(Shim):
         if isinstance(message, list) or self._report.may_run or self._output_bytes:
             self._capture.note(self._masked(data))
         else:
-            self._capture.take(STDERR, data)
+            self._capture.take_unsearched(STDERR, data)
         self._control.notify_listeners()
 
     def _take(self, stream: int, data: bytes) -> None:

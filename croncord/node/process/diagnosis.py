@@ -3,14 +3,14 @@
 from collections import deque
 from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from croncord.domain.runs.record import Execution
 from croncord.node.shim import rundir
 from croncord.node.shim.order import Order
 from croncord.node.shim.spawn import FALLBACK_NOTE, fallback_directory
 from croncord.protocol.log_frames import STDERR, STDOUT, Frame, shown
-from croncord.text.error_line import LogLine, choose_error
+from croncord.text.error_line import LogLine, choose_error, plain_line
 
 LINES: Final = 10
 CHARACTERS: Final = 2000
@@ -90,6 +90,11 @@ class LogEnd:
             for number, text in deque(end.lines(), SEARCHED_LINES)
         ]
         return [line for _, line in sorted(numbered, key=lambda it: it[0])]
+
+
+def found_line(result: dict[str, Any], kind: Literal["failure", "warning"]) -> str:
+    """Return the line in which the shim found one of the job's texts; empty if there is none."""
+    return plain_line(result.get("found_lines", {}).get(kind, "")).lstrip()
 
 
 def execution_of(order: Order, result: dict[str, Any]) -> Execution | None:

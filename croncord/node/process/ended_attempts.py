@@ -124,7 +124,7 @@ class EndedAttempts:
             end = self.conclusion(key).end
         except (OSError, msgspec.DecodeError):  # its delivery reports that
             return False
-        return (end.outcome, end.exit_code) != ("exited", 0)
+        return end.has_failure_text or (end.outcome, end.exit_code) != ("exited", 0)
 
     def _size(self, key: LogKey) -> int:
         """Return the bytes of the log and artifacts, or 0 if dropping them gains nothing."""

@@ -209,6 +209,7 @@ def _start_like_cron(order: Order, kind: str, account: Account, script: Prepared
 
 def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
     """Return the part of a launch spec that is the same for every executor."""
+    texts = {"failure": request.fail_on_text, "warning": request.warn_on_text}
     return {
         "run_id": request.key.run_id,
         "attempt": request.key.attempt,
@@ -225,6 +226,7 @@ def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
         "files_bytes": request.files_bytes,
         "has_secrets": request.has_secrets,
         "external_secrets": request.external_secrets,
+        "log_texts": {name: it for name, it in texts.items() if it},
     }
 
 

@@ -77,7 +77,7 @@ class Launcher:
             )
         else:
             log.info(
-                "using the compiled shim (run supervisor); jobs with secrets or limits use the Python shim instead"
+                "using the compiled shim (run supervisor); jobs with secrets, limits or log texts use the Python shim instead"
             )
 
     async def _start_compiled(self) -> None:
@@ -156,7 +156,7 @@ def zygote_command(python: str, script: Path) -> list[str]:
 
 def plan_of(order: Order, *, has_secrets: bool) -> tuple[str, ...]:
     """Encode a launch spec for the compiled shim; empty if that shim cannot handle it."""
-    if has_secrets or not is_plain({**order, "uid": None}):
+    if has_secrets or order["log_texts"] or not is_plain({**order, "uid": None}):
         return ()
     head_bytes = order["log_bytes"]
     if order["on_limit"] != "kill":

@@ -24,7 +24,7 @@ from croncord.domain.runs.record import LogInfo, Messages, RunFiles, millisecond
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files, pack_files
-from croncord.node.process.diagnosis import LogEnd, execution_of
+from croncord.node.process.diagnosis import LogEnd, execution_of, found_line
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
 from croncord.node.process.shim_handle import ShimHandle
@@ -44,7 +44,7 @@ from croncord.protocol.log_frames import (
     encode_frame,
 )
 from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
-from croncord.text.script_outputs import UNNAMED
+from croncord.text.script_outputs import UNNAMED, with_annotation
 
 READ_BYTES: Final = 256 * 1024
 _STREAMS = frozenset({STDOUT, STDERR, SYSTEM, END})
@@ -254,29 +254,41 @@ class Supervision:
         result = self._with_cause(json.loads(text))
         files, left_out = await keep_files(logs, self.key, self.directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=is_log_read)
-        if cause := result.get("log_gap"):
-            rejected = messages.rejected_outputs | {UNNAMED: cause}
-            messages = msgspec.structs.replace(
-                messages, items=(), items_error=cause, rejected_outputs=rejected
-            )
-        if warning := result.get("warning"):
-            messages = msgspec.structs.replace(messages, warnings=messages.warnings or (warning,))
+        messages = _with_warnings(self._with_log_gap(messages, result), result)
         note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
-        error_line = ""
-        if result["outcome"] == "node_stopped":
-            error_line = "the node shut down"
-        elif result["outcome"] == "limit_memory" and NODE_OUT_OF_MEMORY in result["detail"]:
-            error_line = NODE_OUT_OF_MEMORY
-        elif (result["outcome"], result["exit_code"]) != ("exited", 0):
-            error_line = await asyncio.to_thread(self._log_end.error, result)
+        # The cause of any other end, such as a timeout, is not in the log.
+        failure_line = found_line(result, "failure") if result["outcome"] == "exited" else ""
         return msgspec.structs.replace(
             process_end(self.key, result, note, messages),
             log=self._log,
             excerpt=self._log_end.excerpt(),
-            error=error_line,
+            error=failure_line or await self._error(result),
+            has_failure_text=bool(failure_line),
             execution=execution_of(self.order, result),
             files=files,
             unmasked_outputs=unmasked,
+        )
+
+    async def _error(self, result: dict[str, Any]) -> str:
+        if result["outcome"] == "node_stopped":
+            return "the node shut down"
+        if result["outcome"] == "limit_memory" and NODE_OUT_OF_MEMORY in result["detail"]:
+            return NODE_OUT_OF_MEMORY
+        if (result["outcome"], result["exit_code"]) == ("exited", 0):
+            return ""
+        return await asyncio.to_thread(self._log_end.error, result)
+
+    def _with_log_gap(self, messages: Messages, result: dict[str, Any]) -> Messages:
+        """Distrust what the script printed if a part of it never reached the shim."""
+        cause = result.get("log_gap")
+        if not cause:
+            return messages
+        warnings = messages.warnings
+        if self.order.get("log_texts"):
+            warnings = with_annotation(warnings, f"{cause}, and with it one of the job's log texts")
+        rejected = messages.rejected_outputs | {UNNAMED: cause}
+        return msgspec.structs.replace(
+            messages, items=(), items_error=cause, rejected_outputs=rejected, warnings=warnings
         )
 
     def _with_cause(self, result: dict[str, Any]) -> dict[str, Any]:
@@ -461,6 +473,16 @@ def process_end(
         detail="; ".join(part for part in notes if part),
         is_host_shutdown=result.get("is_host_shutdown", False),
     )
+
+
+def _with_warnings(messages: Messages, result: dict[str, Any]) -> Messages:
+    """Add the line with a text of `warn_on_text`. The node's own warning is a last resort."""
+    warnings = messages.warnings
+    if line := found_line(result, "warning"):
+        warnings = with_annotation(warnings, line)
+    if not warnings and (warning := result.get("warning")):
+        warnings = (warning,)
+    return msgspec.structs.replace(messages, warnings=warnings)
 
 
 def _rejected_note(messages: Messages) -> str:

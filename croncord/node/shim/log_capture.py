@@ -10,6 +10,7 @@ from types import MappingProxyType
 
 from croncord.node.shim.host_masking import LogMask
 from croncord.node.shim.live_preview import LogPreviews
+from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.spawn import boottime
 from croncord.node.shim.tail import Tail
@@ -42,12 +43,15 @@ class Capture:
         tail_bytes: int = 0,
         masks: Mapping[int, LogMask] = MappingProxyType({}),
         recorder: OutputRecorder | None = None,
+        *,
+        search: LogSearch | None = None,
     ) -> None:
         """`spool` is an open descriptor; `masks` redact secrets from each stream.
 
-        `recorder` receives everything that the script prints, including what is dropped.
+        `recorder` and `search` receive everything that the script prints, including what is dropped.
         """
         self.recorder = recorder
+        self.search = search
         self._late_recorder: OutputRecorder | None = None
         self._masks = masks
         self._spool = spool
@@ -94,6 +98,12 @@ class Capture:
         mask = self._masks.get(stream)
         self._keep(stream, mask.feed(data) if mask else data)
 
+    def take_unsearched(self, stream: int, data: bytes) -> None:
+        """Like `take`, for a message that is not the script's."""
+        search, self.search = self.search, None
+        self.take(stream, data)
+        self.search = search
+
     def note(self, message: bytes) -> None:
         """Log a message in the system stream, which does not count toward the limit."""
         self._write(SYSTEM, message)
@@ -106,6 +116,8 @@ class Capture:
     def _keep(self, stream: int, data: bytes) -> None:
         if self.recorder is not None:
             self.recorder.feed_masked(stream, data)
+        if self.search is not None:
+            self.search.feed(stream, data)
         head, rest = data[: self._room], data[self._room :]
         if head:
             if self._fill_gap() and self._write(stream, head):

@@ -3,7 +3,7 @@
 The shim imports this module, so it uses only the standard library.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NotRequired, TypedDict, cast
 
 from croncord.node.shim import rundir
@@ -30,6 +30,8 @@ class _CommonFields(TypedDict):
     has_secrets: bool
     external_secrets: Sequence[str]
     """Names of the secret variables that outputs must not contain."""
+    log_texts: Mapping[str, Sequence[str]]
+    """The texts to search the log for, under `failure` and `warning`. Release 0.6.0 omits it."""
 
 
 class ShellTest(TypedDict):

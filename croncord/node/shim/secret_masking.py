@@ -61,7 +61,7 @@ class Mask:
         data = text.encode()
         found = self._pattern.findall(data)
         if _ESCAPE in data:
-            found += self._pattern.findall(_SEQUENCE.sub(b"", data))
+            found += self._pattern.findall(without_sequences(data))
         return [form.decode(errors="replace") for form in found]
 
     def _mask(self, data: bytes, *, is_last: bool) -> bytes:
@@ -134,6 +134,10 @@ class Mask:
                 if form.startswith(look) and form.startswith(data[at:]):
                     return at
         return len(data)
+
+
+def without_sequences(data: bytes) -> bytes:
+    return _SEQUENCE.sub(b"", data) if _ESCAPE in data else data
 
 
 def _starred(data: bytes, spans: Iterable[tuple[int, int]]) -> bytes:

@@ -27,6 +27,7 @@ from croncord.node.shim.host_masking import host_credentials, log_mask
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, look, marks_of
 from croncord.node.shim.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
+from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime, discard_output, script_oom_score
@@ -179,7 +180,10 @@ class Shim:
         masks = {stream: log_mask(secrets, of_host) for stream in (STDOUT, STDERR)}
         external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
         recorder = OutputRecorder(secrets, external, of_host)
-        return Capture(self._spool, order["log_bytes"] - tail_bytes, tail_bytes, masks, recorder)
+        texts = order.get("log_texts")
+        search = LogSearch(texts, log_mask(secrets, of_host)) if texts else None
+        head_bytes = order["log_bytes"] - tail_bytes
+        return Capture(self._spool, head_bytes, tail_bytes, masks, recorder, search=search)
 
     def supervise(self, report_ready: Callable[[], None]) -> None:
         """Start the script, supervise it until it exits, and write the result."""
@@ -471,6 +475,8 @@ class Shim:
         self._note_sigterm()
         if self._sigterm_from is not None:
             result["sigterm_from"] = self._sigterm_from
+        if self._capture.search is not None:
+            result["found_lines"] = self._capture.search.end()
         if not self._record_outputs():
             result["outputs_lost"] = True
         text = json.dumps(result).encode()

@@ -78,6 +78,8 @@ class RunResult(Part, frozen=True, kw_only=True):
     kill_proof: Annotated[Literal["tree", "runtime", "none"], since(4)] = "tree"
     error: Annotated[str, since(5)] = ""
     execution: Annotated[Execution | None, since(5)] = None
+    has_failure_text: Annotated[bool, since(7)] = False
+    """Whether `error` is a line with one of the job's `fail_on_text`."""
 
 
 class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="FinishRuns"):
@@ -129,7 +131,7 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
         # Only the node's word confirms a kill or earns a late retry. Below feature level 4, any did.
         is_trusted = is_from_node or not state.has(Rule.NODES_CONFIRM_KILLS)
         kill = _kill_after(run, result) if is_trusted else run.kill
-        ended = _judged(state, _with_result(run, result, state_after, by, kill), self.at)
+        ended = _judged(state, _with_result(run, result, state_after, by, kill), result, self.at)
         if state.has(Rule.ATTEMPT_DETAILS):
             ended = msgspec.structs.replace(ended, error=_error(ended, result))
         if is_trusted and is_owed_retry(state, ended):
@@ -158,9 +160,12 @@ def _is_declined(run: Run, result: RunResult) -> bool:
     return is_withdrawn and run.is_open and run.kill is None and result.started_at is None
 
 
-def _judged(state: ClusterState, ended: Run, at: datetime) -> Run:
+def _judged(state: ClusterState, ended: Run, result: RunResult, at: datetime) -> Run:
     """Apply the job's rules to a node's result: exit code 3 may mean a warning, for example."""
     ended = with_meaning(ended, _exit_codes(state, ended))
+    # Not the node's decision, because it cannot know which exit codes mean success.
+    if result.has_failure_text and ended.state is RunState.SUCCEEDED:
+        ended = msgspec.structs.replace(ended, state=RunState.FAILED, reason=Reason.LOG_TEXT)
     ended = with_checked_items(state, ended)
     if ended.had_no_work and _follows_failure(state, ended, at):
         ended = as_nothing_after_failure(ended)

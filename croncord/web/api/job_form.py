@@ -16,7 +16,7 @@ from croncord.errors import FieldError, Invalid, Malformed, TooLarge
 from croncord.operations import Json
 from croncord.service.idempotency import note_content
 from croncord.text.files import decode_text
-from croncord.text.parsing import parse_list, parse_pair, parse_pairs
+from croncord.text.parsing import parse_list, parse_pair, parse_pairs, text_lines
 from croncord.web import auth
 from croncord.web.api.body import object_in
 from croncord.web.forms import BodyLimit, Upload, form_of, limit_form
@@ -103,6 +103,8 @@ def _value(name: str, texts: list[str]) -> Any:
             return {key: it for text in texts for key, it in parse_pairs(text).items()}
         if kind is Kind.CODES:
             return parse_exit_codes(",".join(texts))
+        if kind is Kind.LINES:
+            return text_lines("\n".join(texts))
         if kind is Kind.LIST:
             return [entry for text in texts for entry in parse_list(text)]
         return _scalar(kind, _single(name, texts))

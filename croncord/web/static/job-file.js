@@ -31,7 +31,7 @@ function codeRange(word) {
 const codes = (text) => text.split(/[\s,]+/).filter(Boolean).flatMap(codeRange);
 const share = (text) => number(text.replace(/\s%/, "%"));
 
-const BY_KIND = { list, pairs, codes, share, number, count: number, span: number, size: number, tick: Boolean };
+const BY_KIND = { list, lines, pairs, codes, share, number, count: number, span: number, size: number, tick: Boolean };
 const BY_NAME = {
   schedule: (text) => lines(text).map(cron),
   after: (text) => lines(text).map(dependency),
@@ -56,7 +56,7 @@ function jobOf(form, fields) {
   for (const [name, kind, standard, nullable] of fields) {
     if (form.querySelector(`[name="${name}"]:disabled`)) continue;
     const raw = data.getAll(name).join(", ").replaceAll("\r\n", "\n");
-    const text = ["script", "environment"].includes(name) ? raw : raw.trim();
+    const text = kind === "lines" || ["script", "environment"].includes(name) ? raw : raw.trim();
     if (data.has(`inherited.${name}`) && sorted(text) === sorted(data.get(`inherited.${name}`))) continue;
     if (text === standard || !(text || nullable || kind === "tick")) continue;
     const [key, group] = name.split(".").reverse();

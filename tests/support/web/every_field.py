@@ -91,6 +91,8 @@ FULL = {
     "expect_within_seconds": 7200,
     "must_end_by": "06:30",
     "exit_codes": {"success": [0, 1], "warning": [24], "nothing": [99], "no_retry": [64, 65]},
+    "fail_on_text": [" ERROR ", 'failed, "badly"', "'quoted'"],
+    "warn_on_text": ["vanished"],
     "business_days": {"week": "SUN-THU", "calendars": ["holidays", "with, comma"]},
     "day_starts_at": "05:00",
     "wait_for": [

@@ -38,6 +38,7 @@ from croncord.text.parsing import (
     parse_seconds,
     quoted,
     size_text,
+    text_lines,
 )
 from croncord.web.pages.jobs import parameter_rows, url_template, wait_rows
 
@@ -50,6 +51,7 @@ CODES = fields_of_kind(Kind.CODES)
 TIMES = fields_of_kind(Kind.TIME)
 TICKS = fields_of_kind(Kind.TICK)
 LISTS = fields_of_kind(Kind.LIST)
+LINES = fields_of_kind(Kind.LINES)
 BOXES = frozenset(
     {"target.nodes", "calendars", "business_days.calendars", "notify.on", "notify.channels"}
 )
@@ -67,6 +69,8 @@ _HIDDEN = (
     "turned_on",  # the events that the form has turned on for a threshold or heartbeat
     "shown.run_on",  # the choice of nodes when the form was shown
 )
+_EXACT = frozenset({"script", "environment", "call.body", *LINES})
+"""The fields whose surrounding spaces count."""
 _CALL = (*url_template.TITLES, url_template.WRITTEN)
 NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, _CALL, ["override", "run_on"])
 _FIRST = (
@@ -120,6 +124,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
         values[name] = "true" if value_of(job, name) else ""
     for name in (*LISTS, *CODES):
         values[name] = ", ".join(listed(str(entry)) for entry in value_of(job, name))
+    values |= {name: "\n".join(value_of(job, name)) for name in LINES}
     variables = job["environment"].items()
     values["environment"] = "\n".join(f"{k}={quoted(v, ',')}" for k, v in variables)
     values["target.labels"] = pairs_text(job["target"]["labels"])
@@ -144,7 +149,7 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     for name, value in pairs:
         is_in_row = parameter_rows.is_field(name) or wait_rows.is_field(name)
         if is_in_row or name.removeprefix("keep.") in NAMES:
-            is_exact = name in {"script", "environment", "call.body"} or name.endswith(".default")
+            is_exact = name in _EXACT or name.endswith(".default")
             # Browsers send every line break in a text area as CRLF.
             text = (value if is_exact else value.strip()).replace("\r\n", "\n")
             values[name] = f"{values[name]}, {text}" if name in values and text else text
@@ -341,6 +346,7 @@ def _lists(typed: Typed, fields: dict[str, Any]) -> None:
     for name in LISTS:
         if name in typed.values or name in BOXES:
             _put(fields, name, parse_list(typed.get(name)))
+    fields |= {name: text_lines(typed.get(name)) for name in LINES if name in typed.values}
     if (note := split_items_note(typed.get("for_each.items"))) and note not in typed.notes:
         typed.notes.append(note)
     if "after" in typed.values:

@@ -9,12 +9,15 @@ from croncord.domain.jobs.misread_values import misread_errors, misread_warnings
 from croncord.domain.jobs.validation import read_job
 
 JOB = {"name": "a", "script": "true"}
+PATTERNS = (r"ERROR|FATAL", r"a\|b", "failed.*db", "^ERROR", "failed$", r"code \d+", r"\[ERROR\]")
+PATTERNS += ("(?i)error", "*failed*", "[Ee]rror")
 MISTAKES = [
     ({"wait_until": "0630"}, 'means 630 seconds. Write "06:30" for a time of day, or "630s"'),
     ({"must_end_by": "06"}, 'Write "06:00"'),
     ({"wait_for": "/in/{date:YYYYMMDD}.csv"}, "as in {date:%Y%m%d}"),
     ({"wait_for": "/in/{date:dd.MM.yy}.csv"}, "as in {date:%d.%m.%y}"),
     ({"wait_for": "/in/{date:iso}.csv"}, "as in {date:%Y%m%d}"),
+    ({"fail_on_text": " "}, "nothing but spaces"),
 ]
 
 
@@ -51,6 +54,9 @@ def test_mistake_is_rejected_unless_the_job_already_has_it(fields, advice):
         ({"for_each": ["eu,us"]}, "is one entry"),
         ({"for_each": ["eu", " us"]}, "begins or ends with a space"),
         ({"tags": ["prod, eu"]}, "is one entry"),
+        *(({"fail_on_text": it}, "without a pattern") for it in PATTERNS),
+        ({"warn_on_text": "vanished "}, "begins or ends with a space"),
+        ({"warn_on_text": "Fatal\u00a0error"}, "U+00A0"),
     ],
 )
 def test_value_that_can_be_intended_gets_a_warning(fields, advice):
@@ -63,6 +69,17 @@ def test_value_that_can_be_intended_gets_a_warning(fields, advice):
     "fields",
     [
         {"wait_until": "06:30", "must_end_by": "630s"},
+        {
+            "fail_on_text": [
+                " ERROR ",
+                "| ERROR |",
+                "[ERROR]",
+                "*** Error",
+                r"C:\data",
+                "a, b",
+                "5 $",
+            ]
+        },
         {"wait_until": "3600", "must_end_by": "06h30m"},
         {"wait_for": ["/in/{date:%Y%m%d}/{date}-*.csv,new", "/in/{date:%G-W%V}/a%20b,new.csv"]},
         {"wait_for": "/mnt/c$/{date:summary-%Y%m%dT}", "working_directory": "/srv/my app"},

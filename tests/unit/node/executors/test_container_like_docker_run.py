@@ -143,6 +143,15 @@ async def test_pull_gets_the_daemons_environment_and_can_fall_back(node, monkeyp
     assert absent.outcome == "start_failed"
 
 
+async def test_log_texts_apply_to_the_container_but_not_to_the_runtime(node):
+    node.before("pull", 'echo "Error: the registry is down" >&2; exit 125')
+    end = await node.run("echo fine", pull="newer", fail_on_text=("Error",))
+    assert b"Error: the registry is down" in node.logs.output(end.key, 2)
+    assert (end.exit_code, end.has_failure_text) == (0, False)
+    end = await node.run("echo Error: no rows >&2", pull="newer", fail_on_text=("Error",))
+    assert (end.exit_code, end.has_failure_text, end.error) == (0, True, "Error: no rows")
+
+
 @pytest.mark.parametrize(
     ("answer", "cause"),
     [
@@ -253,7 +262,7 @@ async def stop_docker_during(node, daemon, script, tmp_path):
     seen, answer = tmp_path / "seen-running", f"{tmp_path}/answer.$$"
     note = f"""grep -q '"Running": true' {answer} && touch {seen}"""
     node.before("inspect", f'{node.program} "$@" >{answer}; s=$?; cat {answer}; {note}; exit $s')
-    key = await node.ready(script)
+    key = await node.ready(script, fail_on_text=("Fatal",))
     await eventually(seen.exists, "the driver to see the running container")
     daemon.stop()
     await eventually(lambda: "waiting for the Docker" in "".join(node.logs.system(key)), "the note")
@@ -280,6 +289,7 @@ async def test_container_survives_a_restart_of_docker(node, daemon, tmp_path, en
     assert (end.outcome, end.exit_code) == ("exited", 0), end.detail
     assert "lines of the log may be missing" in end.detail
     assert end.messages.items_error
+    assert "one of the job's log texts" in end.messages.warnings[-1]
     assert daemon.docker("inspect", container_name(key)).returncode
 
 

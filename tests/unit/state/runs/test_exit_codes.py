@@ -77,6 +77,35 @@ def test_second_attempt_is_mapped_by_the_version_that_it_runs(code, fields, show
     assert jobs.shown("sync") == [shown]
 
 
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        (0, Reason.LOG_TEXT),
+        (3, Reason.LOG_TEXT),
+        (24, Reason.LOG_TEXT),
+        (99, Reason.LOG_TEXT),
+        (1, None),
+    ],
+)
+def test_failure_text_fails_the_run_whatever_its_exit_code_means(code, reason):
+    jobs = Jobs()
+    shop = jobs.job("shop", fail_on_text=("Fatal",))
+    jobs.job("report", "shop")
+    jobs.start(shop)
+    jobs.exit("shop", code, has_failure_text=True, error="Fatal error", messages=WARNED)
+    run = next(it for it in jobs.rows if it.job == "shop")
+    assert (run.state, run.reason, run.error) == (RunState.FAILED, reason, "Fatal error")
+    assert (jobs.workflow()[0], jobs.open_runs()) == ("failed", [])
+
+
+@pytest.mark.parametrize(("code", "shown"), [(0, "pending"), (64, "failed")])
+def test_failure_text_is_retried_unless_the_exit_code_forbids_it(code, shown):
+    jobs = Jobs()
+    jobs.start(jobs.job("shop", fail_on_text=("Fatal",), retries=Retries(count=1)))
+    jobs.exit("shop", code, has_failure_text=True, error="Fatal error")
+    assert jobs.shown("shop") == [shown]
+
+
 def test_zero_fails_unless_it_is_listed():
     jobs = Jobs()
     jobs.start(jobs.job("grep", exit_codes=ExitCodes(success=(1,))))

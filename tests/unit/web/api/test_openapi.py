@@ -150,7 +150,7 @@ async def test_answers_have_exactly_the_fields_that_are_published(api, name):
     newer |= {"wait_for", "wait_until", "wait_expired", "managed_by", "container", "recovery"}
     newer |= {"pause_note", "paused_until", "mute", "problems"}
     newer |= {"heartbeat", "ping_grace_seconds", "next_ping", "run_like"}
-    newer |= {"autonomous", "unconfirmed_nodes", "unreported_runs"}
+    newer |= {"autonomous", "unconfirmed_nodes", "unreported_runs", "fail_on_text", "warn_on_text"}
     unset = newer | {"warnings"} if name == "JobAnswer" else set()
     assert set(fields) == set(schema["properties"]) - unset
     assert unset.isdisjoint(schema["required"])

@@ -36,6 +36,8 @@ SYNONYMS: Final = MappingProxyType(
         "notify.after_failures": "threshold flaky consecutive",
         "notify.ignore_unusual": "anomaly",
         "notify.muted": "silence quiet snooze",
+        "fail_on_text": "output error string match grep regex pattern keyword stderr",
+        "warn_on_text": "output string match grep regex pattern keyword stderr",
         "exit_codes.success": "return status",
         "exit_codes.warning": "return status",
         "exit_codes.nothing": "return status skip",
