@@ -307,9 +307,9 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
     Reason.LOG_TEXT: ReasonInfo(
         states=(RunState.FAILED,),
         explanation="its log contains a text that the job counts as a failure",
-        label="its log contains a failure text",
+        label="the script printed a failure text",
         rule="fail_on_text",
-        words="its log contains a failure text",
+        words="the script printed a failure text",
         advice="Read the run's error, which is that line.",
         guide="jobs/exit-codes#texts-in-the-log",
     ),
