@@ -39,8 +39,8 @@ from croncord.node.shim.control_socket import PollLoop
 from croncord.node.shim.launch import Launched, LaunchError
 from croncord.node.shim.order import Order
 from croncord.node.shim.secret_masking import Mask
-from croncord.node.shim.spawn import IGNORED, boottime, wait_for_start_time
-from croncord.node.shim.supervisor import Files, Shim, set_process_name, set_subreaper
+from croncord.node.shim.spawn import IGNORED, boottime, set_subreaper, wait_for_start_time
+from croncord.node.shim.supervisor import Files, Shim, set_process_name
 from croncord.protocol.log_frames import STDERR
 
 _MESSAGE_BYTES = 65_536

@@ -7,6 +7,7 @@ The shim imports this module, so it uses only the standard library.
 """
 
 import contextlib
+import ctypes
 import os
 import select
 import signal
@@ -35,6 +36,8 @@ The systemd unit lowers the daemon's by as much, which leaves scripts at 0, as u
 _OOM_SCORE = "/proc/self/oom_score_adj"
 _OOM_SCORE_MAX = 1000
 _OWN_UMASK = 0o077
+_PR_SET_CHILD_SUBREAPER = 36
+_prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
 class SpawnError(Exception):
@@ -76,6 +79,11 @@ def close_from(first: int) -> None:
     at the highest open descriptor, since some containers set the open file limit to a billion.
     """
     os.closerange(first, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208  no pathlib in a shim
+
+
+def set_subreaper(*, is_enabled: bool) -> None:
+    """Choose whether this process inherits the orphans among its descendants."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, int(is_enabled), 0, 0, 0)
 
 
 @contextlib.contextmanager

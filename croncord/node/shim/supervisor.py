@@ -30,7 +30,13 @@ from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
 from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import OutputRecorder
-from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime, discard_output, script_oom_score
+from croncord.node.shim.spawn import (
+    WAIT_SECONDS_MAX,
+    boottime,
+    discard_output,
+    script_oom_score,
+    set_subreaper,
+)
 from croncord.node.shim.usage import Gauge, cpu_seconds
 from croncord.text.credentials import Credential
 
@@ -46,7 +52,6 @@ _NAMED_LEFTOVERS = 10
 _NAMED_SURVIVORS = 100
 _DETAIL_CHARACTERS = 1000
 _PR_SET_NAME = 15
-_PR_SET_CHILD_SUBREAPER = 36
 _prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
@@ -88,11 +93,6 @@ def become_shim(
 def hold_sigterm() -> None:
     """Keep a SIGTERM pending for the result: it shows that the system has stopped the script."""
     signal.pthread_sigmask(signal.SIG_SETMASK, [signal.SIGTERM])
-
-
-def set_subreaper(*, is_enabled: bool) -> None:
-    """Choose whether this process inherits the orphans among its descendants."""
-    _prctl(_PR_SET_CHILD_SUBREAPER, int(is_enabled), 0, 0, 0)
 
 
 def set_process_name(name: bytes = b"croncord-shim") -> None:
