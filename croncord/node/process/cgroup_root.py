@@ -16,10 +16,11 @@ import hashlib
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, OUTSIDE, PROCESSES, Cgroup, read_file
+from croncord.node.shim.cgroup_mounts import Hierarchy, hierarchies
 
 SUBGROUP: Final = "daemon"
 """Name of the daemon's own cgroup below the delegated one."""
@@ -28,17 +29,6 @@ _CONTROLLERS: Final = (MEMORY, PROCESSES, CPU)
 _FREEZER: Final = "freezer"
 _MOVE_ROUNDS: Final = 10
 _MARKS: Final = ("trusted.delegate", "user.delegate")
-
-
-class Hierarchy(NamedTuple):
-    """A mounted cgroup hierarchy and this process's position in it."""
-
-    controllers: frozenset[str]
-    """Empty for v2, which lists them in a file; `name=systemd` for systemd's own hierarchy."""
-    inner: str
-    """This process's cgroup path, as the kernel reports it."""
-    own: Path
-    """The directory of that cgroup."""
 
 
 class CgroupRoot:
@@ -164,19 +154,19 @@ def find_home(
 def _find_home(
     label: str, proc: Path, systemd: Path, *, is_service: bool, may_move: bool
 ) -> CgroupRoot:
-    found = _hierarchies(proc)
+    found = hierarchies(str(proc))
     name = f"croncord-{label}"
     places: dict[str, Path] = {}
     lacking = "this host does not support cgroups"
     own = base = None
-    unified = next((one for one in found if not one.controllers), None)
+    unified = next((Path(one.own) for one in found if not one.controllers), None)
     if unified is not None:
-        base = _base(unified.own, is_systemd=systemd.exists())
+        base = _base(unified, is_systemd=systemd.exists())
         if base is None:
-            lacking = f"the cgroup {unified.own} is not delegated to the daemon"
+            lacking = f"the cgroup {unified} is not delegated to the daemon"
         else:
             places[MEMBERS] = base / name
-            own = _settle(base, unified.own, may_move=may_move)
+            own = _settle(base, unified, may_move=may_move)
             enabled, lacking = _enable_controllers(base, base / name)
             places |= dict.fromkeys(enabled, base / name)
     if os.geteuid() == 0:
@@ -184,9 +174,9 @@ def _find_home(
         places |= _version_1(delegated, places, name)
     if set(_CONTROLLERS) <= places.keys():
         lacking = ""
-    with_memory = [one.own for one in found if MEMORY in one.controllers]
+    with_memory = [Path(one.own) for one in found if MEMORY in one.controllers]
     if unified is not None:
-        with_memory.append(base or unified.own)
+        with_memory.append(base or unified)
     memory = NodeMemory(with_memory[0] if with_memory else None)
     return CgroupRoot(places, lacking, own, memory=memory, service=base if is_service else None)
 
@@ -255,11 +245,11 @@ def _enable(controller: str, group: Path) -> None:
 
 
 def _delegated_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hierarchy]:
-    controlled = [one for one in found if one.controllers and _is_writable(one.own)]
+    controlled = [one for one in found if one.controllers and _is_writable(Path(one.own))]
     if not is_systemd:
         return controlled
     # systemd marks only one hierarchy but delegates the same path in all.
-    marked = {one.inner for one in found if _is_marked(one.own)}
+    marked = {one.inner for one in found if _is_marked(Path(one.own))}
     return [one for one in controlled if one.inner in marked]
 
 
@@ -272,7 +262,7 @@ def _version_1(delegated: list[Hierarchy], known: Mapping[str, Path], name: str)
     for role in roles:
         own = next((one.own for one in delegated if role in one.controllers), None)
         if role not in known and own is not None:
-            homes[role] = own / name  # created by the first run that needs it
+            homes[role] = Path(own, name)  # created by the first run that needs it
     freezer = homes.pop(_FREEZER, None)
     if MEMBERS not in known and (freezer or homes):
         homes[MEMBERS] = freezer or next(iter(homes.values()))
@@ -289,33 +279,3 @@ def _is_marked(directory: Path) -> bool:
             if os.getxattr(directory, mark) == b"1":
                 return True
     return False
-
-
-def _lines(file: Path) -> list[str]:
-    """Return the lines of a file of paths, which may contain any bytes."""
-    return [line for line in os.fsdecode(file.read_bytes()).split("\n") if line]
-
-
-def _hierarchies(proc: Path) -> list[Hierarchy]:
-    """Return the mounted cgroup hierarchies and this process's position in each."""
-    try:
-        mounts, lines = _lines(proc / "mountinfo"), _lines(proc / "cgroup")
-    except OSError:  # a host without cgroups
-        return []
-    owns = [line.split(":", 2)[1:] for line in lines]
-    found = []
-    for mount in mounts:
-        left, _, right = mount.partition(" - ")
-        root, point = left.split(" ")[3:5]
-        kind, _, options = right.split(" ")[:3]  # the source may be empty
-        for names, inner in owns:
-            controllers = frozenset(names.split(",")) if names else frozenset()
-            if kind != ("cgroup" if names else "cgroup2") or not controllers <= {
-                *options.split(",")
-            }:
-                continue
-            # Skip cgroups outside the mounted subtree, as in a container that sees only its own.
-            if ".." not in inner and Path(inner).is_relative_to(root):
-                own = Path(point) / Path(inner).relative_to(root)
-                found.append(Hierarchy(controllers, inner, own))
-    return found

@@ -13,7 +13,7 @@ import contextlib
 import os
 import signal
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from croncord.node.shim.order import Order
@@ -79,8 +79,7 @@ class Cgroup:
         """Move this process, and thus its future children, into the cgroup. Raises OSError."""
         if self.is_inside:
             return
-        for directory in self._directories:
-            _write(directory, "cgroup.procs", 0)
+        move_into(self._directories)
         self._own_seconds -= time.process_time()
         self.is_inside = True
 
@@ -90,7 +89,7 @@ class Cgroup:
             return
         # If this fails, the process stays inside and `kill` does nothing.
         with contextlib.suppress(OSError):
-            _write(self._outside, "cgroup.procs", 0)
+            move_into([self._outside])
             self._own_seconds += time.process_time()
             self.is_inside = False
 
@@ -224,6 +223,12 @@ def make_group(directory: str) -> None:
         with contextlib.suppress(FileNotFoundError):
             return os.makedirs(directory, mode=0o755, exist_ok=True)
     return os.makedirs(directory, mode=0o755, exist_ok=True)
+
+
+def move_into(directories: Iterable[str]) -> None:
+    """Move this process into these cgroups, each of another hierarchy. Raises OSError."""
+    for directory in directories:
+        _write(directory, "cgroup.procs", 0)
 
 
 def oom_kills_in(directory: str) -> int:

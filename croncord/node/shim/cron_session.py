@@ -18,6 +18,7 @@ import resource
 import signal
 from typing import Final, NoReturn
 
+from croncord.node.shim.login_session import LoginSession
 from croncord.node.shim.order import Order
 
 UMASK: Final = 0o022
@@ -46,8 +47,18 @@ class CronSession:
     def __init__(self, order: Order) -> None:
         os.umask(UMASK)
         kind, daemon = order["run_like"], _inherit_from_daemon()
+        self._login = LoginSession()
         self._pam = None if kind == "cronie_without_pam" else _Pam(kind, order["user"])
         self._passed_on = {} if kind == "cron" else _variables_of_cronie(daemon)
+        self.note = ""
+        """A message for the user; normally empty."""
+        try:
+            self._login.leave(order)
+        except OSError as error:  # for example, the node's unit has made the cgroups read-only
+            self.note = (
+                "a shutdown ends this run at once, because it could not leave the cgroup of its "
+                f"login session: {error.strerror}"
+            )
 
     def enter(self) -> dict[str, str]:
         """Add PAM's groups to those of this process, and return the host's variables."""
@@ -60,6 +71,7 @@ class CronSession:
         """Close the session after this child has ended, and end in the same way."""
         code = os.waitstatus_to_exitcode(os.waitpid(script, 0)[1])
         if self._pam is not None:
+            self._login.return_to_close()
             self._pam.close()
         if code < 0:
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))

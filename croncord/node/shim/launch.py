@@ -14,6 +14,7 @@ import json
 import os
 import select
 import signal
+import socket
 from typing import Final, NamedTuple, NoReturn
 
 from croncord.node.shim.cgroup import Cgroup
@@ -28,6 +29,7 @@ from croncord.node.shim.spawn import (
     close_from,
     enter,
     is_plain,
+    set_subreaper,
     spawn,
     wait_for_start_time,
 )
@@ -46,6 +48,7 @@ _STAGES: Final = {
 _FIRST_FREE_DESCRIPTOR = 3
 _NO_STATUS = 127
 _STATUS_BYTES = 65_536
+_SESSION_IS_OPEN = b"+"
 _SESSION_SECONDS = 120
 """For PAM, which may ask a directory service. The run cannot be killed meanwhile."""
 
@@ -102,27 +105,21 @@ def launch(order: Order, group: Cgroup | None = None) -> Launched:
 
 def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
     """Start a script that needs setup in its own process. Raises `SpawnError`."""
-    status_read, status_write = os.pipe()
-    try:
-        pid = os.fork()
-    except OSError as error:
-        os.close(status_read)
-        raise SpawnError("fork", error) from error
-    else:
-        if pid == 0:
-            _become_script(order, group, out, err, status_write)
-    finally:
-        os.close(status_write)
-    if "run_like" in order and not select.select([status_read], (), (), _SESSION_SECONDS)[0]:
-        os.close(status_read)
-        os.killpg(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
-        raise SpawnError("cron", ValueError(f"PAM did not answer in {_SESSION_SECONDS} seconds"))
-    report = b""
-    # Ends when exec closes the other end, or when the child exits.
-    while part := os.read(status_read, _STATUS_BYTES):
-        report += part
-    os.close(status_read)
+    status, childs_end = socket.socketpair()
+    if "run_like" in order:  # what opening a session leaves in the background is not the script's
+        set_subreaper(is_enabled=False)
+    with status:
+        with childs_end:
+            try:
+                pid = os.fork()
+            except OSError as error:
+                raise SpawnError("fork", error) from error
+            if pid == 0:
+                _become_script(order, group, out, err, childs_end.fileno())
+        report = _wait_for_session(pid, status) if "run_like" in order else b""
+        # Ends when exec closes the other end, or when the child exits.
+        while part := status.recv(_STATUS_BYTES):
+            report += part
     note, _, failure = report.decode(errors="replace").partition("\0")
     if failure:
         os.waitpid(pid, 0)
@@ -130,6 +127,23 @@ def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
         raise SpawnError(stage, OSError(int(number), text) if int(number) else ValueError(text))
     note, from_host = json.loads(note or '["", {}]')  # empty if the child was killed
     return Started(pid, note, boottime(), from_host)
+
+
+def _wait_for_session(pid: int, status: socket.socket) -> bytes:
+    """Answer `_fork_in_session`, and return the start of the child's report. Raises `SpawnError`."""
+    _wait_for_pam(pid, status)
+    report = status.recv(_STATUS_BYTES).removeprefix(_SESSION_IS_OPEN)
+    set_subreaper(is_enabled=True)
+    status.shutdown(socket.SHUT_WR)
+    _wait_for_pam(pid, status)
+    return report
+
+
+def _wait_for_pam(pid: int, status: socket.socket) -> None:
+    if not select.select([status], (), (), _SESSION_SECONDS)[0]:
+        os.killpg(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+        raise SpawnError("cron", ValueError(f"PAM did not answer in {_SESSION_SECONDS} seconds"))
 
 
 def _become_script(
@@ -141,7 +155,7 @@ def _become_script(
         _place_descriptors(out, err, status_fd)
         status_fd = _FIRST_FREE_DESCRIPTOR
         stage = "cron"
-        session = _fork_in_session(order) if "run_like" in order else None
+        session = _fork_in_session(order, status_fd) if "run_like" in order else None
         _reset_signals()
         stage = "group"
         if group is not None:
@@ -157,7 +171,8 @@ def _become_script(
         if order["uid"] is not None:
             os.setuid(order["uid"])
         stage = "directory"
-        os.write(status_fd, json.dumps([enter(order), from_host]).encode())
+        notes = filter(None, (enter(order), session.note if session else ""))
+        os.write(status_fd, json.dumps(["; ".join(notes), from_host]).encode())
         stage = "script"
         os.close(os.open(order["script"], os.O_RDONLY))
         stage = "interpreter"
@@ -171,10 +186,12 @@ def _become_script(
     os._exit(_NO_STATUS)
 
 
-def _fork_in_session(order: Order) -> CronSession:
+def _fork_in_session(order: Order, status_fd: int) -> CronSession:
     """Return in a child. As under cron, its parent remains root, in order to close the session."""
     signal.set_wakeup_fd(-1)  # it is closed, and PAM may reuse its number
     session = CronSession(order)
+    os.write(status_fd, _SESSION_IS_OPEN)
+    os.read(status_fd, 1)  # returns once the shim is a subreaper again
     if script := os.fork():
         for descriptor in range(1, _FIRST_FREE_DESCRIPTOR + 1):
             os.dup2(0, descriptor)
@@ -194,7 +211,7 @@ def _reset_signals() -> None:
 
 
 def _place_descriptors(out: int, err: int, status_fd: int) -> None:
-    """Set descriptor 0 to /dev/null, 1 and 2 to the pipes, 3 to the status pipe; close the rest."""
+    """Set descriptor 0 to /dev/null, 1 and 2 to the pipes, 3 to `status_fd`; close the rest."""
     # The shim keeps 0 to 2 open, so none of these descriptors collides with a target.
     nothing = os.open(os.devnull, os.O_RDONLY)
     for wanted, end in enumerate((nothing, out, err)):
