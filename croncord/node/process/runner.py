@@ -9,7 +9,7 @@ import contextlib
 import logging
 import shutil
 import sys
-from collections.abc import Collection, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -20,6 +20,7 @@ from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.node.executors.executor import Executor
 from croncord.node.executors.process import ProcessExecutor
+from croncord.node.host.shutdown_watch import ShutdownWatch
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec, upstream_artifacts
 from croncord.node.process.burst import Burst
@@ -90,6 +91,7 @@ class ProcessRunner:
 
     `runs` is a directory in the data directory that only the runner uses. `groups` is the parent of
     the runs' cgroups. `node_files` are kept out of the scripts' home directory.
+    `on_host_shutdown` is called if a script's end reveals that the host is shutting down.
     """
 
     def __init__(
@@ -102,6 +104,7 @@ class ProcessRunner:
         containers: "ContainerSettings | None" = None,
         node_files: Iterable[Path] = (),
         python: str = sys.executable,
+        on_host_shutdown: Callable[[], None] = lambda: None,
     ) -> None:
         self._runs = runs
         self._logs = logs
@@ -127,7 +130,7 @@ class ProcessRunner:
         self._directories = self._ended.directories
         self._changing_ended = asyncio.Lock()
         self._burst = Burst(0.0)
-        self._is_host_stopping = False
+        self._host = ShutdownWatch(on_host_shutdown)
         self._watch: asyncio.Task[None] | None = None
 
     def active_attempts(self) -> list[LogKey]:
@@ -302,7 +305,7 @@ class ProcessRunner:
 
     def note_host_shutdown(self) -> None:
         """Name the host's shutdown in the results of the attempts that end from now on."""
-        self._is_host_stopping = True
+        self._host.is_stopping = True
 
     async def forget(self, *keys: LogKey) -> None:
         """Remove the directories of ended attempts. Raises Conflict when one still runs."""
@@ -500,7 +503,7 @@ class ProcessRunner:
             directory or self._directories.of(key),
             self._logs,
             self._groups.memory,
-            lambda: self._is_host_stopping,
+            self._host,
         )
 
 

@@ -22,6 +22,7 @@ import msgspec
 from croncord.domain.runs.annotations import MessageReader
 from croncord.domain.runs.record import LogInfo, Messages, RunFiles, milliseconds
 from croncord.errors import CronCordError, Forbidden
+from croncord.node.host.shutdown_watch import ShutdownWatch
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of, found_line
@@ -152,11 +153,11 @@ class Supervision:
         directory: Path,
         logs: ScriptOutputs,
         memory: NodeMemory,
-        is_host_stopping: Callable[[], bool],
+        host: ShutdownWatch,
     ) -> None:
         self.key = key
         self._memory = memory
-        self._is_host_stopping = is_host_stopping
+        self._host = host
         self.directory = directory
         self._logs = logs
         self._spool: Spool | None = None
@@ -184,7 +185,7 @@ class Supervision:
 
     def note_shutdown(self) -> None:
         """Record that a kill is due to a shutdown, also for the node's next start."""
-        self._terminated_for = _HOST_STOPPED_DETAIL if self._is_host_stopping() else _STOPPED_DETAIL
+        self._terminated_for = _HOST_STOPPED_DETAIL if self._host.is_stopping else _STOPPED_DETAIL
         try:
             rundir.write_json(str(self.directory), rundir.STOPPED, {"detail": self._terminated_for})
         except OSError as error:
@@ -251,6 +252,7 @@ class Supervision:
         self, spool: Spool, logs: ScriptOutputs | None, note: str, *, is_log_read: bool
     ) -> ProcessEnd:
         text = spool.result or self._written_result() or await self._ensure_result(spool, None)
+        await self._host.look(self.order.get("prepared_ms", 0))
         result = self._with_cause(json.loads(text))
         files, left_out = await keep_files(logs, self.key, self.directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=is_log_read)
@@ -303,10 +305,10 @@ class Supervision:
         result = with_shutdown(
             result,
             terminated_for=self._terminated_for,
-            is_host_stopping=self._is_host_stopping(),
+            is_host_stopping=self._host.is_stopping,
             has_rebooted=has_rebooted,
         )
-        result = result | {"is_host_shutdown": has_rebooted or self._is_host_stopping()}
+        result = result | {"is_host_shutdown": has_rebooted or self._host.is_stopping}
         if has_rebooted:
             return with_unseen_reboot(result, self.order)
         return with_oom_kill(result, self.order, self._memory)
