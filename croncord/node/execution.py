@@ -41,6 +41,10 @@ class Execution(NamedTuple):
     mounts: MountWait
     """Wait for it before the node reports its boot ID, which starts the `on_boot` jobs."""
 
+    def stop_taking_runs(self) -> None:
+        self.probe.withheld = self.probe.pressure = "shutting down"
+        self.agent.stop_claiming()
+
 
 def build_execution(
     settings: Settings,
@@ -77,6 +81,7 @@ def build_execution(
         groups=groups,
         containers=container_settings(settings, os.environ),
         node_files=configured_files(settings),
+        on_host_shutdown=lambda: execution.stop_taking_runs(),  # noqa: PLW0108  defined below
     )
     if (settings.data_dir / AUTONOMOUS_STORE).exists():
         EndedAttempts(runs).keep_room()  # opening the journal needs space too
@@ -143,4 +148,5 @@ def build_execution(
         check_files=scans.check,
         local=local,
     )
-    return Execution(runner, journal, store, scans, files, probe, agent, mounts)
+    execution = Execution(runner, journal, store, scans, files, probe, agent, mounts)
+    return execution

@@ -66,8 +66,7 @@ async def end_runs(
         keys.update(execution.runner.active_attempts())
         return agent.unfinished() > 0 and clock.monotonic() < until
 
-    execution.probe.withheld = execution.probe.pressure = "shutting down"
-    agent.stop_claiming()
+    execution.stop_taking_runs()
     log.info("shutting down: waiting up to %d s for %d active runs", seconds, agent.unfinished())
     await clock.sleep(NOTICE_SECONDS)
     with suppress(CronCordError, TimeoutError):  # without a leader, no run is on its way here
