@@ -1,7 +1,8 @@
 """Selection of the log line that best explains why a script failed.
 
 Each line has a rank, and loses a point for each message that follows it. The highest score wins. So
-a cause beats the summary and the cleanup after it, but not an error that comes much later.
+a cause beats the summary and the cleanup after it, but not an error that comes much later. A
+wrapper's lines count only if the program has printed nothing.
 """
 
 import math
@@ -14,6 +15,8 @@ from typing import Final, NamedTuple
 from croncord.text.ansi import readable
 
 ERROR_CHARACTERS: Final = 400
+ABOUT_SERVICE: Final = "systemd: "
+"""Begins the lines in an adopted timer's log that are not the service's own."""
 _END_CHARACTERS: Final = 120
 """A long line keeps its end too, because wrapped errors end with their cause."""
 _COMPARED_CHARACTERS: Final = 100
@@ -44,8 +47,10 @@ _RUN_SCRIPT: Final = re.compile(
     r"(?<![\w.@+-])(?:/[\w.@+-]+){0,30}?/(?:croncord|(?:croncord-)?[0-9a-v]{24}\.\d[\w-]*)/script\b"
 )
 _SHELL_PREFIX: Final = re.compile(r"^(?:/\S+/)?script: (?=line \d+: )")
-_IMAGE_PULLED: Final = "pulled the image "
-"""The container driver prints this after the progress of a pull."""
+_PULL_ENDS: Final = ("pulled the image ", "using the node's copy of the image ")
+"""The container driver prints one of these after the output of a pull."""
+_WRAPPER: Final = re.compile(rf"{ABOUT_SERVICE}|Error: a command exited with code \d+$")
+"""A line of what starts the program: the job of an adopted timer, or the script of an imported one."""
 _COMMAND_LINE: Final = re.compile(r"\s*::(?:progress|metric|notice|warning|output|item)(?:\s|$)")
 """A line for CronCord, not for people; see `croncord.domain.runs.annotations`."""
 _NPM_PREFIX: Final = re.compile(r"^npm (?:error|ERR!) ?")
@@ -105,7 +110,7 @@ _PROBLEM: Final = re.compile(
       | cannot | unable | [a-z]+n't | (?:could|does|did|is|are|was)\ not | not\ (?:found|a)
       | no\ such | invalid | illegal | missing | unknown | wrong | bad | corrupt(?:ed)? | expired
       | un(?:expected|recognized|defined|supported|authorized|available|reachable) | mismatch
-      | require[ds] | must | exceeded | too\ (?:many|few|large|long|old) | (?:is|disk)\ full
+      | require[ds] | must | exceeded | too\ (?:many|few|large|long|old|quickly) | (?:is|disk)\ full
       | timed\ out | killed | died )
     (?![\w/-]|\.\w)
     """,
@@ -123,12 +128,17 @@ _CLOSING_WORD: Final = re.compile(
 
 def choose_error(lines: Sequence[LogLine]) -> str:
     """Return the error as one line of plain text; empty if the script printed no message."""
+    own = [it for it in lines if not _WRAPPER.match(it.text)]
+    return _best_line(own) or _best_line([it for it in lines if _WRAPPER.match(it.text)])
+
+
+def _best_line(lines: Sequence[LogLine]) -> str:
     exceptions = set(_traceback_ends(lines))
     best, best_score = "", -math.inf
     messages = Counter[bool]()
     following = {False: "", True: ""}
     for index, (raw, is_stderr) in reversed(list(enumerate(lines))):
-        if raw.startswith(_IMAGE_PULLED):
+        if raw.startswith(_PULL_ENDS):
             break
         distance = messages[is_stderr] + min(messages[not is_stderr], _OTHER_STREAM_MAX)
         if _Rank.ERROR - distance <= best_score or not (text := plain_line(raw)):

@@ -142,11 +142,12 @@ class Driver:
             self._check_paths_with_docker(image)
             arguments, piped = self._spec["arguments"], self._spec["piped"]
             if (test := self._spec["shell_test"]) and not self._has_shell(test["arguments"]):
-                self._send(
+                warning = (
                     f"the image has no usable /bin/sh, so {self._runtime.program} stores the values "
                     f"of {', '.join(piped)} unencrypted on this node's disk; "
-                    "to avoid that, use an image with a shell\n"
+                    "to avoid that, use an image with a shell"
                 )
+                self._send([warning])
                 arguments, piped = test["fallback"], []
             command = complete_command(self._order, arguments, image)
             self._update(program=command.program, has_prelude=command.has_prelude)
@@ -201,6 +202,7 @@ class Driver:
         if local and not error:
             self._send(f"pulled the image {image}\n")
         elif local and policy == "newer":
+            self._send(f"using the node's copy of the image {image}\n")
             self._note(f"cannot pull the image {image}, so the node's copy is used: {error}")
         else:
             raise RuntimeFailure(
@@ -600,7 +602,7 @@ class Driver:
         if self._is_stopping or periods >= _BUSY_PERIODS:
             return False
         if periods == 1:
-            self._send(f"{self._runtime.program} is busy, possibly with a large pull; waiting\n")
+            self._send([f"{self._runtime.program} is busy, possibly with a large pull; waiting"])
         return True
 
     def _check_interruption(self) -> None:

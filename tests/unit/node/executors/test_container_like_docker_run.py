@@ -139,6 +139,8 @@ async def test_pull_gets_the_daemons_environment_and_can_fall_back(node, monkeyp
     node.before("create", '[ -z "$AWS_PROFILE" ] || exit 125')
     end = await node.run("true", pull="newer")
     assert (end.exit_code, "the node's copy is used" in end.detail) == (0, True)
+    end = await node.run("echo quota reached; exit 1", pull="newer")
+    assert end.error == "quota reached"
     absent = await node.run("true", image="localhost/absent:1", pull="newer")
     assert absent.outcome == "start_failed"
 

@@ -66,6 +66,20 @@ def test_messages_of_the_node_are_no_error():
     assert error_in(pull, ("system", "cannot remove the container\n")) == ""
 
 
+@pytest.mark.parametrize(
+    "wrapper",
+    ["systemd: a.service: Failed to kill control group", "Error: a command exited with code 250"],
+)
+def test_a_wrappers_line_is_the_error_only_of_a_silent_program(wrapper):
+    assert error_in(("stdout", "quota reached\n"), ("stderr", wrapper)) == "quota reached"
+    assert error_in(("stdout", "::progress 5\n"), ("stderr", wrapper)) == wrapper
+
+
+def test_a_failed_pull_is_no_error_if_the_container_starts():
+    pull = ("stderr", "Error: no login\nusing the node's copy of the image app:1\n")
+    assert error_in(pull, ("stdout", "quota reached\n")) == "quota reached"
+
+
 def test_long_error_keeps_its_start_and_its_end():
     error = error_in(("stderr", f"Error: {'x' * 9000}: Connection refused\n"))
     assert (error[:8], error[-7:], len(error)) == ("Error: x", "refused", ERROR_CHARACTERS)
