@@ -19,6 +19,7 @@ from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.instance import DuplicateMark, instance_timer
+from croncord.node.host.old_guards import repair_old_guards
 from croncord.node.host.systemd import MountWait, prepare_own_unit
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
@@ -71,6 +72,8 @@ def build_execution(
     """
     runs = settings.data_dir / "runs"
     unit, mounts = prepare_own_unit(), MountWait()
+    if unit.is_main:
+        repair_old_guards()
     groups = find_home(
         label_of(runs), is_service=unit.is_main, may_move=unit.is_main and not unit.fault
     )

@@ -10,6 +10,15 @@ NOTHING_TO_DO: Final = 199
 """An exit code of `$CRONCORD_RUN_SERVICE`: the highest below those of systemd's own errors."""
 ENVIRONMENT: Final = {"PATH": "/usr/bin:/bin", "TZ": "UTC", "LC_ALL": "C"}
 """With these variables, systemctl prints what `UnitState` expects."""
+RESTARTS_MAX: Final = 5
+"""How often a run lets systemd restart a failed service. The default start limit comes sooner."""
+RESTART_MINUTES_MAX: Final = 60
+GUARD_PREFIX: Final = "croncord-guard-"
+GUARD_DEPENDENCY: Final = "JoinsNamespaceOf"
+"""Any dependency keeps systemd from unloading a service with its result. This one has no other effect.
+
+With `After=`, an update that restarts the guard, as needrestart does, would wait for itself.
+"""
 
 
 @dataclass(frozen=True)
@@ -56,7 +65,25 @@ class UnitState:
     @property
     def stays_active(self) -> bool:
         """Whether a service has started, and will be active until it is stopped."""
+        if self._awaits_restart:
+            return self.never_ends and self["Result"] == "success"
         return self["ActiveState"] == "active" and (self["SubState"] == "exited" or self.never_ends)
+
+    @property
+    def _awaits_restart(self) -> bool:
+        return self["SubState"].startswith("auto-restart")
+
+    @property
+    def awaits_retry(self) -> bool:
+        """Whether a service has failed, and systemd will restart it."""
+        return self._awaits_restart and not self.stays_active
+
+    @property
+    def is_retried(self) -> bool:
+        """Whether a service has failed, and systemd's further attempts have not ended."""
+        if self.is_down or self.stays_active:
+            return False
+        return self.awaits_retry or self["NRestarts"] not in ("", "0")
 
     @property
     def was_skipped(self) -> bool:

@@ -5,13 +5,12 @@ import shlex
 
 import pytest
 
-from tests.support.manual import blocks
-from tests.support.system.ssh_hosts import Shell, wait_for
+from tests.rollout.timer_node import UNITS, Node, shell
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 
 HOSTS = 1
-UNITS = "/etc/systemd/system"
 PACKAGES = "cron certbot logrotate man-db php-cli sysstat exim4-daemon-light anacron plocate"
 ENABLE = f"""
 mkdir -p {UNITS}/fstrim.timer.d  # its service has the same condition, and so trims nothing
@@ -21,6 +20,7 @@ sed -i s/false/true/ /etc/default/sysstat
 systemctl stop anacron  # its installation has started it
 systemctl daemon-reload
 systemctl enable --now sysstat {{apt-daily,apt-daily-upgrade,dpkg-db-backup,e2scrub_all,fstrim}}.timer
+systemctl enable --now exim4-base.timer  # a test host boots without its timers
 systemctl start sysstat-{{collect,summary}}.timer
 """
 REPOSITORY = """
@@ -63,12 +63,6 @@ EFFECTS = {
 }
 """By timer: what gives it work, and a command that succeeds once that is done."""
 NOT_IN_CONTAINERS = ("e2scrub_all", "fstrim")
-
-
-def shell(command, *settings, kind="oneshot"):
-    return "\n".join([f"Type={kind}", f"ExecStart=/bin/sh -c '{command}'", *settings])
-
-
 GATED = "echo first; until rm /run/%N.go 2>/dev/null; do sleep 0.1; done; echo last"
 RESULTS = {
     "offsite": (
@@ -97,6 +91,10 @@ RESULTS = {
         ),
         *(0, "again"),
     ),
+    "retried-oneshot": (
+        shell("rm /run/%N && echo again || ! touch /run/%N", "Restart=on-failure\nRestartSec=1"),
+        *(0, "again"),
+    ),
     "unneeded": (
         shell("echo fine", "RemainAfterExit=yes\n[Unit]\nStopWhenUnneeded=yes"),
         0,
@@ -110,6 +108,17 @@ RESULTS = {
     ),
 }
 """By timer: its service, and the exit code and a part of the log of each run."""
+ERRORS = {
+    "exit": "broken",
+    "simple": "late",
+    "timeout": "timeout.service ended with the result timeout, signal 15",
+    "collected": "systemd: collected.service failed with the result exit-code, exit code 4",
+    "no-program": "no-program.service: Failed at step EXEC spawning /no/program: No such file",
+    "assertion": "Assertion failed",
+    "dependency": "dependency job",
+    "start-limit": "quota reached",
+}
+"""By timer: a part of its run's error."""
 SERVICES = {
     **{name: service for name, (service, *_) in RESULTS.items()},
     "lines": shell("seq 3000; printf end", "User=backup"),
@@ -122,6 +131,17 @@ SERVICES = {
     "remains": shell("true", "RemainAfterExit=yes"),
     "daemon": shell(GATED, "Restart=always", kind="simple"),
     "limited": shell("false", "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h"),
+    "start-limit": shell("echo quota reached; false", "Restart=on-failure\nStartLimitInterval=1h"),
+    "says": shell("cat /run/says; exit 2"),
+    "loops": shell(
+        "test -e /run/mended || ! echo quota reached",
+        "Restart=on-failure\nRestartSec=1\n[Unit]\nStartLimitIntervalSec=0",
+    ),
+    "floods": shell("echo first; sleep 1; seq 200000; echo ERROR: lost"),
+    "bursts": shell(
+        "echo first; sleep 1; seq 5000; sleep 5; echo last",
+        "LogRateLimitBurst=10\nLogRateLimitIntervalSec=3",
+    ),
     "removed": shell("true"),
     "gated": shell(f'trap "echo cleanup; exit 0" TERM; {GATED}'),
     "gated-simple": shell(f'trap "echo cleanup; exit 0" TERM; {GATED}', kind="simple"),
@@ -130,51 +150,11 @@ SERVICES = {
 }
 
 
-class Node(Shell):
-    def timers(self):
-        items = self.json("discover list --system --refresh")["items"]
-        timers = (it for it in items if it["kind"] == "timer")
-        return {it["file"].rpartition("/")[2].removesuffix(".timer"): it for it in timers}
-
-    def adopt(self, names, options=""):
-        timers = self.timers()
-        self(
-            f"croncord discover adopt --yes {options} {' '.join(timers[it]['id'] for it in names)}"
-        )
-
-    def add(self, name, service, calendar="2099-01-01"):
-        file = f"{UNITS}/{''.join(name.partition('@')[:2])}"
-        timer = f"[Timer]\nOnCalendar={calendar}\n[Install]\nWantedBy=timers.target\n"
-        self.put(f"{file}.service", f"[Service]\n{service}\n".encode())
-        self.put(f"{file}.timer", timer.encode())
-
-    def log(self, run):
-        return self(f"croncord run logs --stream stdout {run} || true").stdout
-
-    def start(self, job):
-        """Return the ID of a run whose first line has arrived."""
-        run = self.json(f"job run {job}")["id"]
-        wait_for(lambda: "first" in self.log(run), 60, "the first line")
-        return run
-
-    def finish(self, run):
-        log = self(f"timeout 300 croncord run logs --follow {run} 2>&1 || true").stdout
-        return self.json(f"run show {run}") | {"log": log}
-
-    def run(self, job):
-        return self.finish(self.json(f"job run {shlex.quote(job)}")["id"])
-
-    def state_of(self, unit):
-        return self(f"systemctl show -P ActiveState {unit}").stdout.strip()
-
-
 @pytest.fixture(scope="module")
 def node(lab):
     host = Node(lab, lab.hosts[0])
     host.add_packages(*PACKAGES.split(), "unattended-upgrades", "bsd-mailx")
-    host.install(blocks("operate/install.md", "Debian")[0])
-    host(blocks("operate/cluster.md", "Set up a cluster")[0])
-    host("croncord service --run-as root")
+    host.set_up()
     return host
 
 
@@ -228,6 +208,44 @@ def test_a_run_has_the_result_of_its_service(host, name):
         assert run["state"] == ("succeeded" if code in (0, 199) else "failed")
 
 
+@pytest.mark.parametrize("name", ERRORS)
+def test_the_error_is_the_services_own_line_if_it_has_one(host, name):
+    run = host.run(name)
+    assert ERRORS[name] in run["error"], run["log"]
+
+
+def test_another_error_ends_an_acknowledgment(host):
+    def fail_with(text):
+        host(f"echo {text} >/run/says")
+        assert host.run("says")["error"] == text
+        return host.problem_of("says")
+
+    fail_with("Certificate example.org has expired")
+    host("croncord problem ack says")
+    assert fail_with("Certificate example.org has expired")["acknowledged_at"]
+    assert not fail_with("could not connect to the server")["acknowledged_at"]
+
+
+def test_runs_fail_while_systemd_keeps_restarting_their_service(host):
+    for _ in range(2):
+        run = host.run("loops")
+        assert (run["state"], run["error"]) == ("failed", "quota reached"), run["log"]
+        assert host.problem_of("loops")
+        assert host.state_of("loops") == "activating"
+
+    host("touch /run/mended")
+    assert host.run("loops")["state"] == "succeeded"
+    assert not host.problem_of("loops")
+
+
+@pytest.mark.parametrize(("name", "text"), [("floods", "the end of"), ("bursts", "dropped 49")])
+def test_a_run_warns_of_lines_that_journald_dropped(host, name, text):
+    run = host.run(name)
+    assert run["reason"] == "warning", run["log"][-500:]
+    [warning] = run["messages"]["warnings"]
+    assert text in warning
+
+
 def test_a_log_has_all_lines_of_its_run_and_no_others(host):
     for _ in range(3):
         assert host.log(host.run("lines")["id"]).split() == [*map(str, range(1, 3001)), "end"]
@@ -259,7 +277,7 @@ def test_a_service_that_cannot_start_fails_the_run(host):
     host("systemctl mask removed.service")
     runs["masked"] = host.run("removed")
     for text, run in runs.items():
-        assert (run["state"], text in run["log"]) == ("failed", True), run["log"]
+        assert (run["state"], text in run["error"]) == ("failed", True), run["log"]
 
 
 def test_a_service_that_an_admin_started_is_left_alone(host):

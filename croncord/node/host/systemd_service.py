@@ -24,7 +24,16 @@ from typing import Any, Final, NamedTuple, TextIO
 if not __package__:  # run as a script, so the package may not be on sys.path
     sys.path.append(str(Path(__file__).parents[3]))
 
-from croncord.protocol.systemd_units import ENVIRONMENT, NOTHING_TO_DO, UnitState
+from croncord.protocol.systemd_units import (
+    ENVIRONMENT,
+    GUARD_DEPENDENCY,
+    GUARD_PREFIX,
+    NOTHING_TO_DO,
+    RESTART_MINUTES_MAX,
+    RESTARTS_MAX,
+    UnitState,
+)
+from croncord.text.error_line import ABOUT_SERVICE
 
 _SIGNAL_BASE: Final = 128
 _STOPPED: Final = _SIGNAL_BASE + signal.SIGTERM
@@ -33,6 +42,12 @@ _POLL_SECONDS: Final = 5.0
 _NOTICE: Final = "5"
 _LOCKS: Final = Path("/run/croncord-services")
 _WAKING: Final = (signal.SIGTERM, signal.SIGUSR1)
+_SUPPRESSED: Final = "a596d6fe7bfa4994828e72309e95d61e"
+"""The ID of journald's message about dropped lines."""
+_RATE_INTERVAL_MICROSECONDS: Final = 30_000_000
+_RATE_BURST: Final = 10_000
+"""journald's defaults."""
+_RATE_ADVICE: Final = "to keep all lines, raise LogRateLimitBurst= in the service"
 
 
 def _call(program: str, *arguments: str, seconds: float | None = _CALL_SECONDS) -> str:
@@ -65,7 +80,9 @@ def _state_of(unit: str) -> UnitState:
 
 
 def _log(text: str) -> None:
-    _print(text.encode(), sys.stderr)
+    """Print lines that become the run's error only if the service has printed nothing."""
+    for line in text.split("\n"):
+        _print(f"{ABOUT_SERVICE}{line}".encode(), sys.stderr)
 
 
 def _warn(text: str) -> None:
@@ -79,6 +96,25 @@ def _print(line: bytes, stream: TextIO | None = None) -> None:
         file.flush()
 
 
+class _LineRate:
+    """Counts a service's lines as journald does, which reports dropped ones only with a later line."""
+
+    def __init__(self) -> None:
+        self.lines = 0
+        """In the current interval."""
+        self._ends_at = 0
+
+    def count(self, microseconds: int) -> None:
+        if microseconds > self._ends_at:
+            self.lines, self._ends_at = 0, microseconds + _RATE_INTERVAL_MICROSECONDS
+        self.lines += 1
+
+    @property
+    def is_at_limit(self) -> bool:
+        """Free disk space raises the limit, in steps of a quarter."""
+        return self.lines >= _RATE_BURST and self.lines % (_RATE_BURST // 4) == 0
+
+
 class Journal:
     """Prints what a service logs, and systemd's complaints about it."""
 
@@ -86,6 +122,7 @@ class Journal:
         self._service = service
         self._cursor = ""
         self._stream_units: dict[str, str] = {}
+        self._rate = _LineRate()
         self.other_invocation: str | None = None
         """A later start of the service, whose lines are not the run's."""
         self.has_stop = False
@@ -110,6 +147,8 @@ class Journal:
             self._sync()
             if self._copy(self._reader(*self._selection())):
                 _warn("the log may be incomplete, because journalctl failed")
+            if self._rate.is_at_limit:
+                _warn(f"journald has probably dropped the end of the log; {_RATE_ADVICE}")
 
     def _sync(self) -> None:
         namespace = self._service["LogNamespace"]
@@ -132,6 +171,7 @@ class Journal:
         if self._cursor:  # --after-cursor skips an entry if the cursor's own does not match
             yield f"--cursor={self._cursor}"
         yield from (f"_SYSTEMD_UNIT={service['Id']}", "+", f"UNIT={service['Id']}")
+        yield from ("+", f"MESSAGE_ID={_SUPPRESSED}", f"OBJECT_SYSTEMD_UNIT={service['Id']}")
         # journald cannot tell the unit of a process that has already exited, except for root's.
         commands = "\n".join(service[it] for it in service.properties if it.startswith("Exec"))
         paths = re.findall(r"^\{ path=(.+?) ; ", commands, re.MULTILINE)
@@ -154,13 +194,22 @@ class Journal:
             return
         message = _as_bytes(entry.get("MESSAGE") or "")
         if entry.get("_PID") == "1":
-            self.has_stop |= entry.get("JOB_TYPE") == "stop"
-            if entry.get("PRIORITY", _NOTICE) <= _NOTICE:
-                _log(message.decode(errors="replace"))
-            else:
-                self.last_remark = message.decode(errors="replace")
+            self._take_from_systemd(entry, message.decode(errors="replace"))
+        elif entry.get("MESSAGE_ID") == _SUPPRESSED and "N_DROPPED" in entry:
+            if self._rate.lines:  # before the first line, it is about an earlier run
+                _warn(f"journald dropped {entry['N_DROPPED']} lines of the log; {_RATE_ADVICE}")
         elif ("UNIT" in entry and entry.get("_UID") == "0") or self._is_own(entry):
+            self._rate.count(int(entry["__MONOTONIC_TIMESTAMP"]))
             _print(message)
+
+    def _take_from_systemd(self, entry: Mapping[str, Any], message: str) -> None:
+        self.has_stop |= entry.get("JOB_TYPE") == "stop"
+        if "UNIT_RESULT" in entry or entry.get("JOB_RESULT") == "failed":
+            return  # "Failed to start" also follows a start; the run's last line has the result
+        if entry.get("PRIORITY", _NOTICE) <= _NOTICE:
+            _log(message)
+        else:
+            self.last_remark = message
 
     def _is_own(self, entry: Mapping[str, Any]) -> bool:
         service, stream = self._service, entry.get("_STREAM_ID", "")
@@ -185,16 +234,16 @@ def _as_bytes(value: str | int | list[Any]) -> bytes:
 def _guard(unit: str, lock: Path) -> Iterator[None]:
     """Have a transient unit kill the service if this process dies, which releases `lock`.
 
-    Its `After=` also keeps systemd from unloading the service with its result. A shutdown stops the
-    guard first, so the service then gets all the time that its unit allows.
+    It waits for no other unit, so anyone can restart it. A shutdown stops it at once, so the service
+    then gets all the time that its unit allows.
     """
-    name = f"croncord-guard-{os.urandom(6).hex()}.service"
+    name = f"{GUARD_PREFIX}{os.urandom(6).hex()}.service"
     quoted = shlex.quote(unit)
     kill = f"systemctl stop --no-block -- {quoted}; systemctl kill --signal=KILL -- {quoted}; true"
     _call(
         *("systemd-run", "--quiet", "--collect", f"--unit={name}"),
         f"--description=CronCord run of {unit}",
-        "--property=After=" + unit.replace("\\", "\\\\"),
+        f"--property={GUARD_DEPENDENCY}=" + unit.replace("\\", "\\\\"),
         *("flock", str(lock), "sh", "-c", kill),
         seconds=None,
     )
@@ -210,6 +259,8 @@ class Outcome(NamedTuple):
     code: int
     text: str = ""
     """Follows the service's name in the log."""
+    is_cause: bool = False
+    """Whether the service was ended from outside, which says more than its last ordinary line."""
 
 
 def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_stop: bool) -> Outcome:
@@ -219,37 +270,65 @@ def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_sto
         return Outcome(NOTHING_TO_DO, "has nothing to do, because a condition is not met")
     if not has_started and start_error:
         return Outcome(1, f"did not start: {start_error}")
-    if not has_started:  # a shutdown stops the guard, and systemd then unloads the service
-        return Outcome(_STOPPED, "was stopped on the host, which has discarded its result")
+    is_complete = after["Type"] == "oneshot" and not start_error
+    if not has_started:  # without the guard, as in a shutdown, systemd unloads the service
+        discarded = "was stopped on the host, which has discarded its result"
+        return Outcome(0) if is_complete else Outcome(_STOPPED, discarded, is_cause=True)
     if after.stays_active:
         return Outcome(0, "has started and stays active")
-    is_complete = after["Type"] == "oneshot" and not start_error
     # systemd counts SIGTERM as a success of any service but a oneshot, although the work is undone.
     ending = (after["Result"], after["ExecMainCode"], after["ExecMainStatus"])
     is_terminated = ending == ("success", str(os.CLD_KILLED), str(signal.SIGTERM))
     has_stop |= is_terminated and "TERM" not in after["SuccessExitStatus"]
     if not is_complete and (has_stop or start_error.endswith(" canceled.")):
-        return Outcome(_STOPPED, "was stopped on the host before it finished")
+        return Outcome(_STOPPED, "was stopped on the host before it finished", is_cause=True)
     return Outcome(0) if after["Result"] == "success" else _failure(before, after)
 
 
 def _failure(before: UnitState, after: UnitState) -> Outcome:
-    failed = f"failed with the result {after['Result']}"
+    is_cause = after["Result"] not in ("exit-code", "start-limit-hit")
+    # As an error, "failed" would outrank a problem that the service has named before its timeout.
+    failed = f"{'ended' if is_cause else 'failed'} with the result {after['Result']}"
     main_start = "ExecMainStartTimestampMonotonic"
     status = int(after["ExecMainStatus"]) if after[main_start] != before[main_start] else 0
     if status and int(after["ExecMainCode"]) != os.CLD_EXITED:
-        return Outcome(_SIGNAL_BASE + status, f"{failed}, signal {status}")
+        return Outcome(_SIGNAL_BASE + status, f"{failed}, signal {status}", is_cause)
     text = f"{failed}, exit code {status}" if status else failed
-    return Outcome(1 if status in (0, NOTHING_TO_DO) else status, text)
+    return Outcome(1 if status in (0, NOTHING_TO_DO) else status, text, is_cause)
+
+
+class Retries:
+    """Decides when a run stops waiting for the restarts of a failed service."""
+
+    def __init__(self) -> None:
+        self.are_exhausted = False
+        self._attempts: set[str] = set()
+        """NRestarts would not do, because it can include the restarts of earlier runs."""
+        self._first_failure: float | None = None
+
+    def observe(self, state: UnitState, now: float) -> None:
+        """Take a state of the service after its start."""
+        is_next_attempt = bool(self._attempts) and state["InvocationID"] not in self._attempts
+        self._attempts.add(state["InvocationID"])
+        if (
+            not state.awaits_retry and not is_next_attempt
+        ):  # an attempt may take as long as it needs
+            return
+        if self._first_failure is None:
+            self._first_failure = now
+        failed_restarts = len(self._attempts) - (1 if state.awaits_retry else 2)
+        is_overdue = now - self._first_failure >= RESTART_MINUTES_MAX * 60
+        self.are_exhausted = failed_restarts >= RESTARTS_MAX or is_overdue
 
 
 class _Run:
     def __init__(self, unit: str) -> None:
         self._unit = unit
         self._is_killed = False
+        self._retries = Retries()
 
     def carry_out(self) -> Outcome:
-        """Start the service unless it is active. Raises OSError."""
+        """Start the service unless it is active, or follow its restarts after a failure. Raises OSError."""
         state = _state_of(self._unit)
         if not state.is_loaded:
             return Outcome(1, f"cannot start, because its unit is {state['LoadState']}")
@@ -265,7 +344,8 @@ class _Run:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 return Outcome(NOTHING_TO_DO, "was already started by another run")
-            if not _state_of(self._unit).is_down:
+            state = _state_of(self._unit)
+            if not state.is_down and not state.is_retried:
                 return Outcome(NOTHING_TO_DO, "is already active, so there is nothing to start")
             return self._start(Journal(state), lock)
 
@@ -274,6 +354,9 @@ class _Run:
             before = _state_of(self._unit)
             if self._is_killed or signal.SIGTERM in signal.sigpending():
                 return Outcome(_STOPPED, "was not started")
+            if before.is_retried:
+                _log(f"{self._unit} has failed before, so this run follows its restarts")
+                before = UnitState()  # the current attempt counts as this run's
             starter = _spawn("systemctl", "start", "--", self._unit)
             after = self._wait(before, starter, journal)
             starter.kill()
@@ -282,11 +365,14 @@ class _Run:
         if journal.other_invocation:
             if after["Type"] == "oneshot" and not error:
                 return Outcome(0)
-            return Outcome(1, "was restarted on the host; this run does not follow the new start")
+            restarted = "was restarted on the host; this run does not follow the new start"
+            return Outcome(1, restarted, is_cause=True)
         if self._is_killed:
             if after["ControlGroup"]:  # systemd removes an empty one
                 _warn(f"processes of {self._unit} are still running, as its KillMode allows")
             return Outcome(_STOPPED, "has stopped; units that it depends on were left alone")
+        if self._retries.are_exhausted:
+            return Outcome(1, "keeps failing; systemd goes on restarting it after this run")
         outcome = outcome_of(before, after, error, has_stop=journal.has_stop)
         if outcome.code == NOTHING_TO_DO and journal.last_remark:
             _log(journal.last_remark)
@@ -312,6 +398,10 @@ class _Run:
                 is_stopping = True
             elif has_answer and (state.is_down or (state.stays_active and not state.has_job)):
                 return state
+            elif own and not (is_stopping or state.is_down or state.stays_active):
+                self._retries.observe(state, time.monotonic())
+                if self._retries.are_exhausted:
+                    return state
             # The state that ends the run must be newer than the answer to the start.
             if not has_answer and starter.poll() is not None:
                 has_answer, states = True, self._states()
@@ -341,12 +431,14 @@ def main(unit: str) -> int:
     # A kill sends SIGTERM to the children too. They inherit this mask, and so finish their work.
     signal.pthread_sigmask(signal.SIG_BLOCK, _WAKING)
     try:
-        code, text = _Run(unit).carry_out()
+        outcome = _Run(unit).carry_out()
     except OSError as error:
-        code, text = 1, f"could not be run: {error}"
-    if text:
-        _log(f"{unit} {text}")
-    return code
+        outcome = Outcome(1, f"could not be run: {error}", is_cause=True)
+    if outcome.is_cause:
+        _print(f"{unit} {outcome.text}".encode(), sys.stderr)
+    elif outcome.text:
+        _log(f"{unit} {outcome.text}")
+    return outcome.code
 
 
 if __name__ == "__main__":

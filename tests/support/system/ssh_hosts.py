@@ -256,6 +256,8 @@ class Shell:
             subprocess.run(["apt-get", "update", "-qq", "--error-on=any", *options], check=True)
             options += ["--download-only", "--no-install-recommends"]
             subprocess.run(["apt-get", "install", "-qq", *options, *names], check=True)
+            if not any(Path(place).glob("archives/*.deb")):  # the server variant has some
+                return
             self.put("debs.tar", subprocess.check_output(["tar", "-cC", place, "archives"]))
         self(
             "tar xf debs.tar; mv archives/*.deb /tmp; dpkg -i /tmp/*.deb || dpkg -iE /tmp/*.deb"

@@ -24,7 +24,7 @@ from croncord.features.imports.systemd.directives import lost_with_timer
 from croncord.features.imports.systemd.host import Directories, host_specifiers
 from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
-from croncord.protocol.systemd_units import UnitState
+from croncord.protocol.systemd_units import RESTART_MINUTES_MAX, RESTARTS_MAX, UnitState
 from croncord.text.credentials import has_credential
 
 _CRON_FILE_BYTES: Final = 65536
@@ -128,6 +128,11 @@ class TimerJob:
             yield f"{name} restarts itself, so a run only starts it and reports no later failure"
         elif service["Type"] in ("forking", "notify", "notify-reload", "dbus"):
             yield f"{name} may be a daemon; a run lasts until it exits, and a drain waits for that"
+        if self._starts_service and service["Restart"].startswith("on-") and not service.never_ends:
+            yield (
+                f"systemd restarts {name} after a failure; a run fails after {RESTARTS_MAX} failed "
+                f"restarts or {RESTART_MINUTES_MAX} minutes of them, and systemd keeps trying"
+            )
         if name in timer.items("Wants", "Requires"):
             yield f"the timer also starts {name} at each boot, and the job does not"
         if "OnUnitActiveSec" in units.triggers:

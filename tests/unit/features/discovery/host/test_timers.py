@@ -111,6 +111,7 @@ def test_a_timer_needs_its_own_links(host):
         ({}, {"ActiveState": "activating"}, "a.service is running now"),
         ({"Requires": "a.service sysinit.target"}, {}, "at each boot"),
         ({}, {"Restart": "always"}, "a run only starts it"),
+        ({}, {"Restart": "on-failure"}, "a run fails after 5 failed restarts or 60 minutes"),
         ({}, {"Type": "forking"}, "may be a daemon"),
     ],
 )
