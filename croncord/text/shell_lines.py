@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "ksh", "mksh", "zsh"})
+"""They share the syntax of sh, and `exec <<'WORD'` gives a script its input, byte for byte."""
 _HEAD_CHARACTERS: Final = 8192
 LAST_COMMAND: Final = re.compile(
     r"""
@@ -17,6 +19,15 @@ LAST_COMMAND: Final = re.compile(
 """Matches an unindented line that ends the shell."""
 _QUOTED: Final = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|(?:^|\s)#.*""")
 _CONTINUES: Final = re.compile(r"""["'`]|<<""")
+_PIECE: Final = re.compile(
+    r"""
+    (?P<blank> (?<![^\s;]) \#[^\n]* | \\(?=\n) )
+    | (?P<newline> \n )
+    | <<-? \ * ["'\\]? (?P<document> [A-Za-z_]\w* ) ["']?
+    | <<< | \\. | '[^']*'? | "(?:\\.|[^"\\])*"? | [^\n\\'"<\#]+ | .
+    """,
+    re.DOTALL | re.VERBOSE,
+)
 _VARIABLE: Final = r"\$\w|\$\{[A-Za-z_]\w*\}"
 _WORD: Final = rf"""(?:[\w./=:@%+,*~-]|{_VARIABLE}|'[^']*'|"(?:[^"`$\\]|{_VARIABLE})*")+"""
 _KEYWORD: Final = (
@@ -39,15 +50,39 @@ def leading_lines(script: str) -> Iterator[tuple[int, str]]:
         if LAST_COMMAND.match(line):
             return
         yield number, line
-        if _CONTINUES.search(without_literals(line)):
+        if _CONTINUES.search(_QUOTED.sub("", line)):
             return
 
 
-def without_literals(line: str) -> str:
-    """Remove a line's quoted text, escaped characters and comment."""
-    return _QUOTED.sub("", line)
+def statements(script: str) -> list[tuple[int, str]]:
+    """Return the numbered lines with their continuations, without comments and here-documents.
+
+    The part of a long script that is not read is represented by `:`.
+    """
+    head = script[:_HEAD_CHARACTERS] + "\n"
+    found: list[tuple[int, str]] = []
+    documents: list[str] = []
+    text, start, at = "", 0, 0
+    while piece := _PIECE.match(head, at):
+        at = piece.end()
+        if piece["document"]:
+            documents.append(piece["document"])
+        elif piece["newline"] and not _is_continued(text, head, piece.start()):
+            if text.strip():
+                found.append((head.count("\n", 0, start) + 1, text))
+            start = at = _after_documents(head, at, documents)
+            text, documents = "", []
+        elif not piece["blank"]:
+            text += piece[0]
+    return found if len(script) <= _HEAD_CHARACTERS else [*found[:-1], (0, ":")]
 
 
-def without_comment(line: str) -> str:
-    """Remove a line's comment, but not a `#` in quoted text."""
-    return _QUOTED.sub(lambda it: "" if it[0].lstrip().startswith("#") else it[0], line)
+def _is_continued(text: str, head: str, newline: int) -> bool:
+    return head[newline - 1 : newline] == "\\" or text.rstrip().endswith(("|", "&&"))
+
+
+def _after_documents(head: str, at: int, words: list[str]) -> int:
+    for word in words:
+        end = re.compile(rf"^\t*{word}\n", re.MULTILINE).search(head, at)
+        at = end.end() if end else len(head)
+    return at

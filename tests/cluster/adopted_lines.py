@@ -35,7 +35,10 @@ stat -L -c %F /dev/stdin; cat""",
     "dump": f'[ "$PGPASSWORD" = {PASSWORD} ] && /srv/bin/work && echo rows',
     "late": "sleep 4; echo half way; /srv/bin/work",
     "server": "/srv/bin/work; sleep infinity >/dev/null 2>&1 &",
+    "shop": "/srv/bin/work; echo Ran jobs by schedule.",
+    "flood": "/srv/bin/work; exec yes",
     "single": "/srv/bin/work $(pgrep -cf bin/single)",
+    "alone": "/srv/bin/work $(pgrep -cf bin/alone)",
 }
 FILES = {
     "/etc/environment": f'PATH="/ignored"\nPGPASSWORD={PASSWORD}\nREGION="eu west"\n'
@@ -59,6 +62,7 @@ usermod -L locked; usermod -e 1 expired; chage -d 0 stale
 printf 'account required pam_access.so\\nsession optional pam_umask.so\\n' >>/etc/pam.d/cron
 """
 WORK, HELD = "/srv/bin/work", "/srv/app/held.lock"
+MAGENTO = '2>&1 | grep -v "Ran jobs by schedule"'
 
 LINES = {
     # Accounts, variables and limits
@@ -117,9 +121,28 @@ LINES = {
     "two-teams": Line("/srv/bin/report", settings="MAILTO=data@example.com,ops@example.com"),
     "no-channel": Line("/srv/bin/report", settings="MAILTO=sales@example.com", confirm="mail"),
     "broken": Line("/srv/bin/broken", result=FAILED),
-    "broken-pipe": Line("/srv/bin/broken | gzip -n > ~~/empty.gz"),
+    "broken-pipe": Line("/srv/bin/broken | gzip -n > ~~/empty.gz", result=FAILED),
     "fallback": Line('/srv/bin/fail || echo "failed with $?"'),
     "sigpipe": Line("yes | head -1 > ~~/first"),
+    # Pipes
+    "magento": Line(f"/srv/bin/shop {MAGENTO} >> ~~/log"),
+    "magento-crash": Line(f"/srv/bin/broken {MAGENTO} >> ~~/log", result=FAILED),
+    "magento-mail": Line(f"/srv/bin/shop {MAGENTO}"),
+    "magento-mail-crash": Line(f"/srv/bin/broken {MAGENTO}", result=FAILED),
+    "magento-bash": Line(f"/srv/bin/shop {MAGENTO} >> ~~/log", settings="SHELL=/bin/bash"),
+    "pipe-bash": Line("/srv/bin/broken |& tee ~~/log", settings="SHELL=/bin/bash", result=FAILED),
+    "pipefail": Line(f"set -o pipefail; /srv/bin/shop {MAGENTO} >> ~~/log", settings="SHELL=/bin/bash"),
+    "pipe-full-disk": Line("/srv/bin/report | tee /dev/full 2>/dev/null | cat > ~~/log", result=FAILED),
+    "pipe-head": Line("/srv/bin/flood | head -1 > ~~/first"),
+    "pipe-closed": Line("/srv/bin/flood | sh -c 'head -1' > ~~/first"),
+    "pipe-into-work": Line(f"cat /srv/app/app.log | {WORK}"),
+    "pipe-input": Line("/srv/bin/broken 2>&1 | tee ~~/log%it's%$input", result=FAILED),
+    "pipe-guard": Line("cd /srv/app && [ -f app.log ] && /srv/bin/fail | cat", result=FAILED),
+    "pipe-lock": Line(f"flock -n {HELD} {WORK} 2>&1 | tee ~~/log", result=NOTHING),
+    "pipe-chain": Line("/srv/bin/fail | gzip -n > ~~/empty.gz && touch ~~/next"),
+    "pipe-condition": Line("/srv/bin/report | grep -q late && echo found"),
+    "pipe-server": Line("setsid /srv/bin/server | cat"),
+    "pipe-counts-itself": Line("/srv/bin/alone 2>&1 | tee ~~/log"),
     # Locks and guards
     "lock-free": Line(f"flock -n ~~/lock {WORK}"),
     "lock-held": Line(f"/usr/bin/flock -n {HELD} {WORK} >> ~~/log 2>&1", result=NOTHING),

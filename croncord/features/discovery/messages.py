@@ -16,6 +16,9 @@ TEXT_MAX: Final = 1000
 LAPSES_MAX: Final = 5
 SCRIPT_OF_IMPORT: Final = "script_of_import"
 """In a draft's `origin.imported`: the digest of the script that an import gives the same line."""
+EARLIER_SCRIPT: Final = "earlier_script"
+EARLIER_SCRIPT_OF_IMPORT: Final = "earlier_script_of_import"
+"""Likewise: the scripts that releases up to 0.6.0 gave the line, where they differ."""
 TRANSLATED: Final[tuple[str, ...]] = (
     *("script", "user", "environment", "working_directory"),
     *("limits", "umask", "nice", "ionice", "exit_codes"),

@@ -10,7 +10,8 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
 from croncord.protocol.script_syntax import Finding, Language
-from croncord.text.shell_lines import LAST_COMMAND, leading_lines, without_comment, without_literals
+from croncord.text.exit_status.pipes import HiddenFailure, hidden_failure
+from croncord.text.shell_lines import LAST_COMMAND, SHELLS, leading_lines
 
 _LANGUAGES: Final[dict[str, Language]] = {"bash": "bash", "sh": "sh", "dash": "sh"}
 _PYTHON: Final = re.compile(r"python(?:3(?:\.(\d{1,3}))?)?")
@@ -40,16 +41,6 @@ _WHOLE_WORD: Final = re.compile(r"(?<![^\s:/=])\$[A-Z][A-Z0-9_]+(?![^\s:/@])")
 _USUAL_VARIABLE: Final = re.compile(
     r"(?:PYTHON|LD_LIBRARY_)?PATH|HOME|USER|LOGNAME|HOSTNAME|PWD|TMPDIR|CRONCORD_\w{1,64}"
 )
-_PIPE_INTO_ARCHIVER: Final = re.compile(
-    r"(?<!\|)\| *(?:/[\w/]+/)?(gzip|pigz|bzip2|xz|zstd|lz4|gpg|age|restic|borg)(?= +[^\s|)]|>|$)"
-)
-"""These programs succeed with an empty or truncated input."""
-_CHECKS_PIPES: Final = re.compile(r"pipefail|PIPESTATUS")
-_PIPE_ADVICE: Final[dict[Language, str]] = {
-    "bash": "Put `set -o pipefail;` before it",
-    # Debian 12's sh exits at `set -o pipefail`, and an image may have no bash.
-    "sh": "Write its output to a file first, or use `#!/bin/bash` and `set -o pipefail`",
-}
 _URL_CALL_OF_0_5: Final = "status=$(curl --disable --silent --show-error --globoff --compressed"
 """That release replaced variables only in headers."""
 _QUOTED_URL_OR_BODY: Final = re.compile(r"^(?:url|body)=(?:\$?'[^']*'|\\')+", re.MULTILINE)
@@ -104,9 +95,9 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     elif not has_shebang and (other := other_language(script, interpreter, lines=1)):
         findings.append(other)
         language = None
-    if language in _PIPE_ADVICE and (hidden := _hidden_failure(script)):
-        line, cause = hidden
-        findings.append((line, f"{cause}. {_PIPE_ADVICE[language]}"))
+    is_misread = language is None and _language(interpreter) is not None
+    if not is_misread and (hidden := _hidden_failure(script, interpreter)):
+        findings.append((hidden.line, f"{hidden.cause}. {hidden.advice}"))
     if in_container and language:
         # The image's sh may be bash, and its Python may have any version.
         language = None if language == "python" else "bash"
@@ -128,9 +119,9 @@ def false_success_causes(spec: JobSpec) -> Iterator[tuple[str, str]]:
             "the script sends the text `${NAME}` in its URL or body, not the variable's value",
             "Write the script again with Call a URL in the job form.",
         )
-    language = _language(_interpreter(script, in_container=bool(spec.container.image)))
-    if language in _PIPE_ADVICE and (hidden := _hidden_failure(script)):
-        yield hidden[1], f"{_PIPE_ADVICE[language]}."
+    interpreter = _interpreter(script, in_container=bool(spec.container.image))
+    if hidden := _hidden_failure(script, interpreter):
+        yield hidden.cause, f"{hidden.advice}."
 
 
 def _sends_variable_name(spec: JobSpec) -> bool:
@@ -175,11 +166,15 @@ def _normalization_notes(text: str, line_ends: str) -> Iterator[Finding]:
         yield line, "the script mixes CRLF and LF line endings; they will not be converted"
 
 
-def _language(interpreter: str) -> Language | None:
+def _program(interpreter: str) -> str:
     words = interpreter.split()
     if words and words[0].rpartition("/")[2] == "env":
         words = [word for word in words[1:] if not word.startswith("-") and "=" not in word]
-    program = words[0].rpartition("/")[2] if words else ""
+    return words[0].rpartition("/")[2] if words else ""
+
+
+def _language(interpreter: str) -> Language | None:
+    program = _program(interpreter)
     if python := _PYTHON.fullmatch(program):
         return "python" if int(python[1] or 0) <= sys.version_info.minor else None
     return _LANGUAGES.get(program)
@@ -199,28 +194,11 @@ def _later_shebang(script: str) -> tuple[int, str] | None:
     return found
 
 
-def _hidden_failure(script: str) -> Finding | None:
-    if "|" not in script:  # `doctor` reads every script
+def _hidden_failure(script: str, interpreter: str) -> HiddenFailure | None:
+    shell = _program(interpreter)
+    if shell not in SHELLS:
         return None
-    open_pipe = ""
-    for number, line in leading_lines(script):
-        code = open_pipe + without_comment(line).removesuffix("\\").strip()
-        open_pipe = "|" if code.endswith("|") and not code.endswith("||") else ""
-        if found := _PIPE_INTO_ARCHIVER.search(without_literals(code).rstrip()):
-            message = (
-                f"if the command before `| {found[1]}` fails, the run still succeeds, with "
-                "incomplete data"
-            )
-            return None if _checks_pipes(script) else (number, message)
-    return None
-
-
-def _checks_pipes(script: str) -> bool:
-    return any(
-        line.startswith("#!") or _CHECKS_PIPES.search(without_comment(line))
-        for line in script.split("\n")
-        if _CHECKS_PIPES.search(line)
-    )
+    return hidden_failure(script, has_pipefail=shell not in ("sh", "dash"))
 
 
 def other_language(script: str, interpreter: str, *, lines: int) -> Finding | None:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
 from croncord.errors import Conflict, CronCordError
-from croncord.features.discovery.adopted_jobs import differing, overridden_edits
+from croncord.features.discovery.adopted_jobs import differing, notes_about, overridden_edits
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.changes.comparison import (
     adopted_command,
@@ -212,7 +212,8 @@ class UpdatePlan(AdoptionPlan):
         if is_changed and (lost := overridden_edits(job.spec, candidate.spec, draft.spec)):
             text = f"the job keeps its edited {', '.join(lost)}, and does not get the entry's"
             item.differences.append(Difference(kind="edits", text=text))
-        item.notes = [*_effects(job.spec, candidate.spec, entry), *draft.notes]
+        notes = notes_about(candidate.spec, draft, draft.notes)
+        item.notes = [*_effects(job.spec, candidate.spec, entry), *notes]
         if not entry.is_active:
             item.differences = [it for it in item.differences if it.kind not in _OF_DISABLING]
         self._candidates.append(candidate)

@@ -10,8 +10,14 @@ from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import CREDENTIAL_WARNING, masked
 from croncord.features.discovery.host.missed_times import line_misfire
-from croncord.features.discovery.messages import SCRIPT_OF_IMPORT, Difference
+from croncord.features.discovery.messages import (
+    EARLIER_SCRIPT,
+    EARLIER_SCRIPT_OF_IMPORT,
+    SCRIPT_OF_IMPORT,
+    Difference,
+)
 from croncord.features.imports.crontab import Entry as CronEntry
+from croncord.features.imports.crontab.command import earlier_script
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.hazards import (
     edits_crontab,
@@ -19,7 +25,7 @@ from croncord.features.imports.crontab.hazards import (
     starts_croncord,
 )
 from croncord.features.imports.crontab.names import name_for, task_of
-from croncord.features.imports.crontab.origin import field_digests
+from croncord.features.imports.crontab.origin import field_digests, script_digest
 from croncord.text.credentials import has_credential, is_credential
 
 _NETWORK: Final = Difference(
@@ -67,6 +73,10 @@ class LineJobs:
         spec = self._environment.apply(spec, found, item, line)  # last, for the digests
         digests = spec.origin.imported | field_digests(spec, ["exit_codes"])
         digests[SCRIPT_OF_IMPORT] = item.spec.origin.imported["script"]
+        if (earlier := self._signals.earlier_script(line)) != spec.script:
+            digests[EARLIER_SCRIPT] = script_digest(earlier)
+        if (earlier := earlier_script(line.command, line.stdin, line.shell)) != item.spec.script:
+            digests[EARLIER_SCRIPT_OF_IMPORT] = script_digest(earlier)
         found.spec = replace(spec, origin=replace(spec.origin, imported=digests))
         if has_credential(line.text) or any(
             map(is_credential, line.environment, line.environment.values())

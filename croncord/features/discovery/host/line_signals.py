@@ -18,9 +18,11 @@ from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import shown
 from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
-from croncord.features.imports.crontab import guards
-from croncord.features.imports.crontab.command import HERE_SHELLS, plain_script
-from croncord.features.imports.crontab.shell import (
+from croncord.features.imports.crontab.command import plain_script
+from croncord.text.exit_status import guards
+from croncord.text.exit_status.work_result import with_work_result
+from croncord.text.shell_lines import SHELLS
+from croncord.text.shell_parser import (
     Command,
     Pipeline,
     inner_code,
@@ -55,20 +57,23 @@ class LineSignals:
                 "if the command is a daemon, its run never ends, and `croncord node drain --wait` "
                 "waits for it; make it a systemd service, or end the line with &"
             )
-        if line.shell.rpartition("/")[2] not in HERE_SHELLS:
+        if line.shell.rpartition("/")[2] not in SHELLS:
             self._add_mail(found, line, [])
             return spec
-        is_bash = not os.path.realpath(line.shell).endswith("/dash")
+        is_bash = _shell_of(line) != "dash"
         self._add_mail(found, line, parse(line.command, is_bash=is_bash))
-        command = guards.with_nothing_to_do(
-            line.command, is_bash=is_bash, has_flock=self._has_flock
-        )
-        if command != line.command:
+        guarded = self._guarded(line, in_pipe=True)
+        taken = with_work_result(guarded, _shell_of(line))
+        if taken is None:
+            guarded = self._guarded(line, in_pipe=False)
+        elif _shell_of(line) != "bash":
+            taken = _hidden_from_ps(taken, line.shell)
+        if guarded != line.command:
             spec = replace(spec, exit_codes=ExitCodes(nothing=(guards.NOTHING_TO_DO,)))
             found.notes.append(
                 "a run that the line's condition or lock stops has nothing to do, and sends no alert"
             )
-        command = guards.with_empty_filter(command, is_bash=is_bash)
+        command = guards.with_empty_filter(guarded, is_bash=is_bash)
         if failing := "` or `".join(guards.failing_conditions(command, is_bash=is_bash)):
             text = (
                 f"cron ignores the result of `{failing}`, but it can make the job fail and alert; "
@@ -80,9 +85,20 @@ class LineSignals:
                 "the line discards the exit code of flock, so a run can succeed although the lock "
                 "is held or the command has failed; remove what follows the command"
             )
-        if line.stdin:
-            command = f"exec {shlex.join([line.shell, '-c', command])}"
-        return replace(spec, script=plain_script(command, line.stdin, line.shell))
+        return replace(spec, script=_script(taken or command, line))
+
+    def earlier_script(self, line: CronEntry) -> str:
+        """Return the script that 0.6.0 wrote, in which a pipe had the result of its last program."""
+        if line.shell.rpartition("/")[2] not in SHELLS:
+            return plain_script(line.command, line.stdin, line.shell)
+        guarded = self._guarded(line, in_pipe=False)
+        return _script(guards.with_empty_filter(guarded, is_bash=_shell_of(line) != "dash"), line)
+
+    def _guarded(self, line: CronEntry, *, in_pipe: bool) -> str:
+        is_bash = _shell_of(line) != "dash"
+        return guards.with_nothing_to_do(
+            line.command, is_bash=is_bash, has_flock=self._has_flock, in_pipe=in_pipe
+        )
 
     @cached_property
     def _has_flock(self) -> bool:
@@ -132,6 +148,25 @@ class LineSignals:
                 aliases.add(name)
                 names += _names(targets)
         return ", ".join(dict.fromkeys(found or _names(recipients)))
+
+
+def _shell_of(line: CronEntry) -> str:
+    return os.path.realpath(line.shell).rpartition("/")[2]
+
+
+def _script(command: str, line: CronEntry) -> str:
+    if line.stdin:
+        command = f"exec {shlex.join([line.shell, '-c', command])}"
+    return plain_script(command, line.stdin, line.shell)
+
+
+def _hidden_from_ps(code: str, shell: str) -> str:
+    """Keep the line out of the arguments of its subshells, but not of the first shell.
+
+    A program that counts itself with `pgrep -f` would take them for another run, and do nothing.
+    """
+    run = shlex.join([shell, "-c", 'eval "unset CRONCORD_LINE; $CRONCORD_LINE"'])
+    return f"CRONCORD_LINE={shlex.quote(code)} {run}; exit"
 
 
 def _names(recipients: str) -> list[str]:

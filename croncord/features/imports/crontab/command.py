@@ -6,21 +6,14 @@ collapses a double backslash in the command, but not in the input.
 """
 
 import re
-import shlex
 
-HERE_SHELLS = frozenset({"sh", "bash", "dash", "ash", "ksh", "mksh", "zsh"})
-"""Shells in which `exec <<'WORD'` gives a script its standard input, byte for byte."""
+from croncord.text.exit_status.guards import leading_tests, with_empty_filter
+from croncord.text.exit_status.work_result import with_work_result
+from croncord.text.shell_lines import SHELLS
 
-_TEST = re.compile(
-    r"""\s*(?P<test>
-        \[\s[^\]&|;<>]*\]\s* | test\s[^&|;<>]*
-        | (?:command\s+-v|type|which)\s+[\w./-]+ (?:\s*(?:&>|[12]?>)\s*(?:/dev/null|&1))*\s*
-    )&&\s*""",
-    re.VERBOSE,
+TAKES_WORK_RESULT = (
+    "the job fails if the work fails, although that is not the last program of its pipe"
 )
-_OPENING = frozenset({"{", "(", "if", "case", "do"})
-_CLOSING = frozenset({"}", ")", "fi", "esac", "done"})
-_BEFORE_KEYWORD = _OPENING | _CLOSING | {";", "&&", "||", "|", "&", "then", "else", "elif", "!"}
 
 
 def split_percent(text: str, *, halves_backslashes: bool) -> tuple[str, str | None]:
@@ -57,10 +50,30 @@ def is_cut(command: str) -> bool:
 def script(command: str, stdin: str, shell: str) -> str:
     """Return a script that is equivalent to `shell -c command` with the given input.
 
-    The exception is that it exits with 0 if a leading test fails, because cron ignores that status.
+    Only its exit status differs, which cron ignores: a false leading test is no failure, and a pipe
+    has the result of its work.
     """
-    is_sh = shell.rsplit("/", 1)[-1] in HERE_SHELLS
-    return plain_script(without_failing_tests(command) if is_sh else command, stdin, shell)
+    return _script(command, stdin, shell, reads_pipes=True)
+
+
+def earlier_script(command: str, stdin: str, shell: str) -> str:
+    """Return the script that releases up to 0.6.0 wrote, which left pipes as they were."""
+    return _script(command, stdin, shell, reads_pipes=False)
+
+
+def takes_work_result(command: str, shell: str) -> bool:
+    return with_work_result(command, shell.rpartition("/")[2]) is not None
+
+
+def _script(command: str, stdin: str, shell: str, *, reads_pipes: bool) -> str:
+    name = shell.rpartition("/")[2]
+    if name not in SHELLS:
+        return plain_script(command, stdin, shell)
+    # The job may run on any node, where `&>` in sh can be a redirection.
+    tests, rest = leading_tests(command, is_bash=True)
+    if reads_pipes:
+        rest = with_work_result(rest, name) or with_empty_filter(rest, is_bash=name == "bash")
+    return plain_script("\n".join([*(f"{it} || exit 0" for it in tests), rest]), stdin, shell)
 
 
 def plain_script(command: str, stdin: str, shell: str) -> str:
@@ -82,38 +95,6 @@ def cannot_script(command: str, stdin: str | None, shell: str) -> str:
         )
     if stdin and not stdin.endswith("\n"):
         return "the text after % is the command's standard input, and it does not end with a newline; an imported job can only pass input that ends with a newline"
-    if stdin and shell.rsplit("/", 1)[-1] not in HERE_SHELLS:
+    if stdin and shell.rsplit("/", 1)[-1] not in SHELLS:
         return f"the text after % is the command's standard input, and an imported job cannot pass input when SHELL is {shell}"
     return ""
-
-
-def without_failing_tests(command: str) -> str:
-    """Make `[ -x PROGRAM ] && PROGRAM` exit with 0 if the test fails.
-
-    The command is rewritten only if the tests guard all of it.
-    """
-    tests, end = [], 0
-    while m := _TEST.match(command, end):
-        tests.append(f"{m['test'].strip()} || exit 0")
-        end = m.end()
-    rest = command[end:]
-    return "\n".join([*tests, rest]) if tests and _is_one_list(rest) else command
-
-
-def _is_one_list(command: str) -> bool:
-    """Whether none of the command would run after a failed command joined by `&&`."""
-    if "\\'" in command or '\\"' in command:
-        return False  # shlex does not handle escaped quotes in this mode
-    words = shlex.shlex(command, posix=False, punctuation_chars=True)
-    words.commenters = ""  # the # in $# does not start a comment
-    depth, may_be_keyword = 0, True
-    try:
-        for word in words:
-            if may_be_keyword or word in {"(", ")"}:
-                depth += (word in _OPENING) - (word in _CLOSING)
-            if depth <= 0 and word in {";", "||", "&", ";;"}:
-                return False
-            may_be_keyword = word in _BEFORE_KEYWORD
-    except ValueError:
-        return False  # unclosed quote
-    return depth == 0

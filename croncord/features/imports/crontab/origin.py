@@ -126,6 +126,10 @@ def field_digests(spec: JobSpec, fields: Iterable[str]) -> dict[str, str]:
     return {name: digest_of(getattr(listed, name)) for name in fields}
 
 
+def script_digest(script: str) -> str:
+    return digest_of(script_sha256(script))
+
+
 def digest_of(value: object) -> str:
     """Return the digest that a job records for an imported field."""
     return blake2b(msgspec.json.encode(value, order="sorted"), digest_size=4).hexdigest()

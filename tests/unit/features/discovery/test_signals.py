@@ -12,9 +12,9 @@ from croncord.domain.notifications.model import DEFAULT_KINDS, Notify, Smtp
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Process
 from croncord.features.imports.crontab.dialects import CRONIE
-from croncord.features.imports.crontab.guards import NOTHING_TO_DO
 from croncord.features.imports.operations import ImportWish
 from croncord.state.notifications.channels import SetNotifySettings
+from croncord.text.exit_status.guards import NOTHING_TO_DO
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
 
@@ -177,7 +177,7 @@ async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
         ("@daily root work && test -s out && ping", "`test -s out`"),
         ("@daily root df | grep -q full", "`df | grep -q full`"),
         ("@daily root df | grep full", None),
-        ("@daily root flock -n lock work | logger", "discards"),
+        ("@daily root flock -n lock work | logger", None),
         ("@daily root flock -n lock work || true", "discards"),
         ("@daily root pgrep a && flock -n lock work", None),
     ],

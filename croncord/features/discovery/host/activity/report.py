@@ -18,7 +18,7 @@ from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.messages import Entry
 from croncord.features.imports.crontab import CRONS
 from croncord.features.imports.crontab import Entry as CronEntry
-from croncord.features.imports.crontab.command import HERE_SHELLS
+from croncord.text.shell_lines import SHELLS
 
 SECONDS: Final = 1.5
 """For the idle lines, and again for the last starts."""
@@ -54,7 +54,7 @@ def _why_idle(machine: Machine, found: Found) -> str:
     if found.item is None or not isinstance(line := found.item.line, CronEntry):
         return ""
     shell = PurePosixPath(line.shell).name
-    if shell not in HERE_SHELLS or "BASH_ENV" in line.environment:
+    if shell not in SHELLS or "BASH_ENV" in line.environment:
         return ""
     path = ":".join(it.environment.get("PATH", "") for it in (line, found.item.pam))
     return why_idle(machine, line.command, path, is_bash=shell == "bash")

@@ -2,7 +2,8 @@
 
 import pytest
 
-from croncord.features.imports.crontab import CRONS
+from croncord.features.imports.crontab import CRONS, jobs
+from croncord.features.imports.crontab.command import earlier_script
 from croncord.features.imports.crontab.conversion import read_lines
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin
 from croncord.features.imports.crontab.sync import compare
@@ -63,6 +64,29 @@ async def test_importing_the_original_file_does_not_revert_an_adopted_job(host):
 
     assert await imported(host, original, jobs=(job.name,)) == {job.name: "unchanged"}
     assert host.backend.state.jobs[job.id].spec == job.spec
+
+
+async def import_as_0_6(host, monkeypatch, command):
+    host.write(f"@daily root {command}\n")
+    with monkeypatch.context() as patch:
+        patch.setattr(jobs, "script", earlier_script)
+        await imported(host)
+    [job] = host.backend.state.jobs.values()
+    return job
+
+
+async def test_an_earlier_script_is_kept_until_its_command_changes(host, monkeypatch):
+    job = await import_as_0_6(host, monkeypatch, "report | logger")
+    assert await imported(host, jobs=(job.name,)) == {job.name: "unchanged"}
+    await imported(host, "@daily root report | logger -i\n", jobs=(job.name,))
+    assert "( logger -i )" in host.backend.state.jobs[job.id].spec.script
+
+
+async def test_adoption_finds_an_earlier_import_of_a_pipe_with_another_schedule(host, monkeypatch):
+    job = await import_as_0_6(host, monkeypatch, "report | logger")
+    host.write("@hourly root report | logger\n")
+    [item] = (await host.adopt(dry_run=True)).items
+    assert (item.job, item.change) == (job.name, "update")
 
 
 @pytest.mark.parametrize("earlier", [None, {}, {"paused": True}], ids=str)

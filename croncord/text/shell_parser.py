@@ -14,7 +14,7 @@ _OPERATOR: Final = r"&&|\|\||;;|[;&|()]"
 _REDIRECTION: Final = r"\d?(?:<<|[<>]&|>>|>\||<>|[<>])"
 _SYMBOL: Final = {
     False: re.compile(rf"(?P<redirection>{_REDIRECTION})|(?P<operator>{_OPERATOR})"),
-    True: re.compile(rf"(?P<redirection>&>>?|<<<|{_REDIRECTION})|(?P<operator>{_OPERATOR})"),
+    True: re.compile(rf"(?P<redirection>&>>?|<<<|{_REDIRECTION})|(?P<operator>\|&|{_OPERATOR})"),
 }
 _SHELL_CALL: Final = re.compile(
     r"(?:(?:ba|da)?sh(?: -\w+)*|flock(?: [-\d]\S*)* \S+) -\w*c '([^']*)'"
@@ -37,6 +37,9 @@ class Command:
     redirections: list[tuple[str, str]] = field(default_factory=list)
     parts: list[list["Pipeline"]] = field(default_factory=list)
     """The lists of a block, such as the condition and the branches of `if`."""
+    start: int = 0
+    end: int = 0
+    has_redirections_last: bool = True
 
     @property
     def program(self) -> str:
@@ -45,6 +48,13 @@ class Command:
     @property
     def text(self) -> str:
         return " ".join([self.program, *self.words[1:]])
+
+    @property
+    def uses_files(self) -> bool:
+        return any(target not in ("/dev/null", "1", "2") for _, target in self.redirections)
+
+    def as_pipeline(self) -> "Pipeline":
+        return Pipeline([self], is_negated=False, start=self.start, end=self.end, then=";")
 
 
 class Pipeline(NamedTuple):
@@ -151,7 +161,9 @@ class _Parser:
         while True:
             start, is_negated = self.next.start, bool(self._take_if("!"))
             commands = [self._command()]
-            while self._take_if("|"):
+            while operator := self._take_if("|", "|&"):
+                if operator == "|&":
+                    commands[-1].redirections.append(("2>&", "1"))
                 commands.append(self._command())
             end, then = self._end, self._take_if("&&", "||", ";", "&")
             found.append(Pipeline(commands, is_negated, start, end, then or ";"))
@@ -159,7 +171,7 @@ class _Parser:
                 return found
 
     def _command(self) -> Command:
-        command = Command()
+        command = Command(start=self.next.start)
         if closing := _BLOCKS.get(self.next.text):
             command.words.append(self._take())
             while not command.parts or self._take_if(*_DIVIDERS):
@@ -185,4 +197,6 @@ class _Parser:
             else:
                 command.words.append(text)
                 command.word_ends.append(self._end)
+                command.has_redirections_last = not command.redirections
+        command.end = self._end
         return command

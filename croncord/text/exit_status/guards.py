@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from croncord.features.imports.crontab.shell import (
+from croncord.text.shell_parser import (
     Command,
     Pipeline,
     inner_code,
@@ -20,6 +20,7 @@ from croncord.features.imports.crontab.shell import (
 NOTHING_TO_DO: Final = 199
 """Above the codes of signals, and below those of systemd."""
 
+GREPS: Final = ("grep", "egrep", "fgrep")
 _GUARDS: Final = tuple(
     (re.compile(pattern), codes)
     for pattern, codes in (
@@ -31,7 +32,9 @@ _GUARDS: Final = tuple(
     )
 )
 """With the exit codes that mean false. Any other is an error."""
-_QUERIES: Final = frozenset(
+_LASTING_TEST: Final = re.compile(r"\[ .* \]|test .*|(?:command -v|type|which) \S+")
+"""The guards with which packages check that they are installed."""
+QUERIES: Final = frozenset(
     {"ps", "pgrep", "df", "mount", "date", "hostname", "ip", "ss", "netstat", "echo", "grep"}
 )
 """They can feed a guard. A pipe would hide the failure of any other program."""
@@ -57,11 +60,14 @@ class Guard(NamedTuple):
     """Whether the line exits with 0 even after an error in the guard."""
 
 
-def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
-    """Rewrite the line. `has_flock`: the host has util-linux's flock, which accepts `-E`."""
+def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool, in_pipe: bool = False) -> str:
+    """Rewrite the line. `has_flock`: the host has util-linux's flock, which accepts `-E`.
+
+    `in_pipe`: the last pipe will pass on the exit code of its first command.
+    """
     if _READS_STATUS.search(line):
         return line
-    for it in reversed([*_gates(parse(line, is_bash=is_bash))]):
+    for it in reversed([*_gates(parse(line, is_bash=is_bash), in_pipe=in_pipe)]):
         if isinstance(it, Guard):
             start, end = it.pipeline.start, it.pipeline.end
             line = f"{line[:start]}{{ {line[start:end]} {_exit(it)}; }}{line[end:]}"
@@ -70,13 +76,29 @@ def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool) -> str:
     return line
 
 
+def leading_tests(line: str, *, is_bash: bool) -> tuple[list[str], str]:
+    """Split `[ -x PROGRAM ] && PROGRAM` into the tests that guard all of it, and the rest."""
+    pipelines = parse(line, is_bash=is_bash)
+    if not pipelines or not is_chain(pipelines, "&&"):
+        return [], line
+    tests = [*takewhile(_is_lasting_test, pipelines[:-1])]
+    rest = line[pipelines[len(tests)].start :] if tests else line
+    return [line[it.start : it.end] for it in tests], rest
+
+
+def _is_lasting_test(pipeline: Pipeline) -> bool:
+    first, *others = pipeline.commands
+    is_plain = not (others or pipeline.is_negated or first.uses_files)
+    return is_plain and bool(_LASTING_TEST.fullmatch(first.text))
+
+
 def with_empty_filter(line: str, *, is_bash: bool) -> str:
     """Let `df | grep 100%` succeed if it prints nothing. Under cron, that is the good result."""
     pipelines = parse(line, is_bash=is_bash)
     if not pipelines or (last := pipelines[-1]).is_negated or last.then != ";":
         return line
     grep = last.commands[-1]
-    if grep.program not in ("grep", "egrep", "fgrep") or "pipefail" in line:
+    if grep.program not in GREPS or "pipefail" in line:
         return line
     is_redirected = any(not operator.startswith("2") for operator, _ in grep.redirections)
     if is_redirected or any(map(_NO_FILTER.fullmatch, grep.words)):
@@ -87,7 +109,7 @@ def with_empty_filter(line: str, *, is_bash: bool) -> str:
 
 def failing_conditions(line: str, *, is_bash: bool) -> Iterator[str]:
     """Yield the guards and locks of a rewritten line that still fail it if they are false or held."""
-    return _failing_conditions(line, parse(line, is_bash=is_bash))
+    return (line[it.start : it.end] for it in _failing_conditions(parse(line, is_bash=is_bash)))
 
 
 def has_unreported_lock(line: str, *, is_bash: bool) -> bool:
@@ -96,14 +118,20 @@ def has_unreported_lock(line: str, *, is_bash: bool) -> bool:
     return any(_lock_position(command) for it in pipelines for command in it.commands)
 
 
-def _failing_conditions(line: str, pipelines: Sequence[Pipeline]) -> Iterator[str]:
+def can_decline(pipelines: Sequence[Pipeline]) -> bool:
+    """Whether a false guard or a held lock can give them the exit code of a failure."""
+    has_lock = any(_lock_position(it.commands[0]) for it in pipelines)
+    return has_lock or any(_failing_conditions(pipelines))
+
+
+def _failing_conditions(pipelines: Sequence[Pipeline]) -> Iterator[Pipeline]:
     for index, it in enumerate(pipelines):
         last = it.commands[-1]
         is_condition = false_codes(it) or _lock_position(last) or last.program == "run-one"
-        if is_condition and _is_chain(pipelines[index:], "&&"):
-            yield line[it.start : it.end]
-        elif _is_chain(pipelines[index:], "&&"):
-            yield from _failing_conditions(line, inner_code(last))
+        if is_condition and is_chain(pipelines[index:], "&&"):
+            yield it
+        elif is_chain(pipelines[index:], "&&"):
+            yield from _failing_conditions(inner_code(last))
 
 
 def _exit(guard: Guard) -> str:
@@ -115,7 +143,9 @@ def _exit(guard: Guard) -> str:
     return f"|| exit $(({is_false} ? {NOTHING_TO_DO} : $?))"
 
 
-def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterator[Guard | int]:
+def _gates(
+    pipelines: Sequence[Pipeline], *, is_ignored: bool = False, in_pipe: bool = False
+) -> Iterator[Guard | int]:
     """Yield the guards before the first work, and the position for the option of a lock there.
 
     In `test -f input && flock -n lock load`, these are the test and the end of the word `flock`.
@@ -134,12 +164,12 @@ def _gates(pipelines: Sequence[Pipeline], *, is_ignored: bool = False) -> Iterat
             yield from _guard(pipelines[index:], is_ignored=is_ignored)
     first, rest = pipelines[work], pipelines[work:]
     # A new exit code would be lost in `flock … | logger` and in `flock …; report`.
-    passes_on_failure = not first.is_negated and len(first.commands) == 1 and _is_chain(rest, "&&")
-    if not passes_on_failure:
+    is_alone = len(first.commands) == 1
+    if first.is_negated or not (is_alone or in_pipe) or not is_chain(rest, "&&"):
         return
     if not is_ignored and (position := _lock_position(first.commands[0])):
         yield position
-    elif len(rest) == 1 and work < first_in_doubt:  # all work may be in one block, such as `( … )`
+    elif is_alone and len(rest) == 1 and work < first_in_doubt:  # all work may be in one block
         yield from _block_gates(first.commands[0], is_ignored=is_ignored)
 
 
@@ -169,7 +199,7 @@ def _block_gates(block: Command, *, is_ignored: bool) -> Iterator[Guard | int]:
         condition, body = block.parts
         if all(map(false_codes, condition)) and any(map(_is_work, body)) and not _is_check(body):
             for index, it in enumerate(condition):
-                if _is_chain(condition[index:], "&&"):
+                if is_chain(condition[index:], "&&"):
                     yield Guard(it, must_succeed=True, is_status_ignored=True)
             yield from _gates(body, is_ignored=is_ignored)
 
@@ -185,9 +215,9 @@ def _guard(rest: Sequence[Pipeline], *, is_ignored: bool) -> Iterator[Guard]:
     elif first.then == "&&" and second.then == ";" and _plain(second) in ("exit", "exit 0"):
         # `GUARD && exit; WORK`
         yield Guard(first, must_succeed=False, is_status_ignored=True)
-    elif _is_chain(rest, "&&"):
+    elif is_chain(rest, "&&"):
         yield Guard(first, must_succeed=True, is_status_ignored=is_ignored)
-    elif _is_chain(rest, "||") and not _is_check(rest):
+    elif is_chain(rest, "||") and not _is_check(rest):
         yield Guard(first, must_succeed=False, is_status_ignored=is_ignored)
 
 
@@ -204,7 +234,7 @@ def _is_check(pipelines: Sequence[Pipeline]) -> bool:
     return bool(re.fullmatch(r"false|exit [1-9]\d*", last.text))
 
 
-def _is_chain(pipelines: Sequence[Pipeline], operator: str) -> bool:
+def is_chain(pipelines: Sequence[Pipeline], operator: str) -> bool:
     return pipelines[-1].then == ";" and all(it.then == operator for it in pipelines[:-1])
 
 
@@ -216,15 +246,14 @@ def _plain(pipeline: Pipeline) -> str:
 
 
 def _uses_files(pipeline: Pipeline) -> bool:
-    targets = {target for it in pipeline.commands for _, target in it.redirections}
-    return not targets <= {"/dev/null", "1", "2"}
+    return any(it.uses_files for it in pipeline.commands)
 
 
 def false_codes(pipeline: Pipeline) -> tuple[int, ...]:
     """Return the exit codes with which a guard is false; none for any other pipeline."""
     *feeding, last = pipeline.commands
     # In bash, a failed redirection has the exit code 1 too.
-    if _uses_files(pipeline) or any(it.program not in _QUERIES for it in feeding):
+    if _uses_files(pipeline) or any(it.program not in QUERIES for it in feeding):
         return ()
     codes = next((codes for pattern, codes in _GUARDS if pattern.fullmatch(last.text)), ())
     return (1,) if codes and pipeline.is_negated else codes

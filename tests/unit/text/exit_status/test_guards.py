@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from croncord.features.imports.crontab import guards
-from croncord.features.imports.crontab.guards import NOTHING_TO_DO
+from croncord.text.exit_status import guards
+from croncord.text.exit_status.guards import NOTHING_TO_DO
 
 SHELLS = pytest.mark.parametrize("shell", [it for it in ("dash", "bash") if shutil.which(it)])
 IDLE = r"""

@@ -1,0 +1,218 @@
+"""Finds the pipes that hide a failure, because their work is not their last program.
+
+Every program is work, except the standard tools that only print, select or count.
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from croncord.text.exit_status.guards import GREPS, QUERIES, is_chain, is_setup
+from croncord.text.shell_lines import statements
+from croncord.text.shell_parser import Command, Pipeline, parse
+
+_NO_WORK: Final = re.compile(
+    r"(?:printf|yes|true|:|seq|test|\[\[?|read|env|printenv|id|whoami|uname|uptime|free|top|who|w"
+    r"|last|ls|lsof|du|dmesg|journalctl|crontab -l|systemctl (?:status|is-\S+|list-\S+|--failed)"
+    r"|z?cat|tac|head|tail|sort|uniq|shuf|cut|tr|wc|column|[gm]?awk|sed|diff|cmp)(?: .*)?"
+    r"|find(?!.* -(?:delete|exec)).*"
+)
+_INPUT: Final = re.compile(r"z?cat .+")
+_SEARCH: Final = re.compile(r"(?:[bx]?z)?[ef]?grep")
+_CHECK_OPTION: Final = re.compile(r"-[a-zA-Z]*[qc][a-zA-Z]*|--(?:quiet|silent|count)")
+_INVERTS: Final = re.compile(r"-[a-zA-Z]*v[a-zA-Z]*|--invert-match")
+_STOPS_READING: Final = re.compile(
+    r"(?:head|read|cmp)(?: .*)?|dd .*\bcount=.*|sed .*(?<![a-zA-Z])q\b.*|[gm]?awk .*\bexit\b.*"
+    r"|[ef]?grep (?:.* )?(?:-[a-zA-Z]*[qmlL]|--(?:quiet|silent|max-count|files-with)).*"
+)
+_RUNS_CODE: Final = re.compile(
+    r"(?:^|[ /])(?:(?:ba|da)?sh|su|runuser|flock) (?:\S+ ){0,8}-\w*c ['\"]"
+)
+_CHECKS_PIPES: Final = re.compile(r"pipefail|PIPESTATUS|pipestatus")
+EXITS_ON_ERROR: Final = re.compile(r"\bset(?: [-+]\w+)* -[a-z]*e|\berrexit\b")
+_SHEBANG_OPTION_E: Final = re.compile(r"#!.* -[a-z]*e")
+_PASSES_STATUS_ON: Final = re.compile(r"fi|done|exit")
+_NAME_MAX: Final = 40
+_TO_FILE: Final = "Write its output to a file first"
+
+
+class Use(NamedTuple):
+    """What becomes of the exit status of a list's last pipeline."""
+
+    is_checked: bool
+    """It decides the result, or what runs next."""
+    is_result: bool = False
+    """Nothing runs after it in the line's own shell."""
+    is_quoted: bool = False
+    """It is in the code of `sh -c`, which the script's options do not reach."""
+
+
+class Pipe(NamedTuple):
+    pipeline: Pipeline
+    work: int
+    """The index of its first command whose failure matters."""
+    use: Use
+
+    @property
+    def last(self) -> Command:
+        return self.pipeline.commands[-1]
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a reader such as `head` can close the pipe. Python then exits as after a crash."""
+        readers = self.pipeline.commands[self.work + 1 :]
+        return any(_STOPS_READING.fullmatch(it.text) for it in readers)
+
+    @property
+    def is_worth_warning(self) -> bool:
+        """In `cat FILE | work`, a missing file matters only if the empty result replaces another."""
+        return any(map(_is_work, self.pipeline.commands[:-1])) or _overwrites_file(self.last)
+
+
+class HiddenFailure(NamedTuple):
+    line: int
+    cause: str
+    advice: str
+
+
+def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
+    """Return the first pipe of a shell script that hides a failure of its work.
+
+    `has_pipefail`: the script's shell is known to have that option.
+    """
+    if "|" not in script:  # `doctor` reads every script
+        return None
+    shebang = script.partition("\n")[0] if script.startswith("#!") else ""
+    found = statements(script)
+    code = "\n".join([shebang, *(text for _, text in found)])
+    if _CHECKS_PIPES.search(code):
+        return None
+    stops = bool(EXITS_ON_ERROR.search(code) or _SHEBANG_OPTION_E.match(shebang))
+    for index, (number, text) in enumerate(found):
+        if "|" not in text:
+            continue
+        later = (it for _, it in found[index + 1 :] if not _PASSES_STATUS_ON.fullmatch(it.strip()))
+        following = next(later, None)
+        use = Use(is_checked=following is None or "$?" in following)
+        pipelines = parse(text.replace("\n", " "), is_bash=True)
+        for pipe in hiding_pipes(pipelines, use, exits_on_error=stops):
+            if pipe.is_worth_warning:
+                line = number + text.count("\n", 0, 0 if pipe.use.is_quoted else pipe.last.start)
+                return HiddenFailure(line, _cause(pipe), _advice(pipe, has_pipefail=has_pipefail))
+    return None
+
+
+def _cause(pipe: Pipe) -> str:
+    name = pipe.last.program.rpartition("/")[2][:_NAME_MAX]
+    if is_check(pipe.last):
+        return f"the run fails if `| {name}` finds nothing, and ignores the command before it"
+    return f"if the command before `| {name}` fails, the run can still succeed"
+
+
+def _advice(pipe: Pipe, *, has_pipefail: bool) -> str:
+    if is_check(pipe.last):
+        return f"{_TO_FILE}, and search that in an `if`"
+    if pipe.is_cut_short:  # with pipefail, a healthy run would fail
+        return _TO_FILE
+    options = "set -o pipefail" if pipe.use.is_checked else "set -e; set -o pipefail"
+    if pipe.use.is_quoted:
+        advice = f"{_TO_FILE}, or run the quoted code in bash, with `{options}`"
+    elif has_pipefail:
+        advice = f"Put `{options};` before it"
+    else:  # Debian 12's sh exits at `set -o pipefail`, and an image may have no bash
+        advice = f"{_TO_FILE}, or use `#!/bin/bash` and `{options}`"
+    if any(it.program in GREPS for it in pipe.pipeline.commands):
+        return f"{advice}. With pipefail, write grep as `{{ grep … || [ $? = 1 ]; }}`"
+    return advice
+
+
+def hiding_pipes(
+    pipelines: Sequence[Pipeline], use: Use, *, exits_on_error: bool
+) -> Iterator[Pipe]:
+    """Yield the pipes of a list, and of the blocks in it, that hide a failure which matters."""
+    for index, it in enumerate(pipelines):
+        rest = pipelines[index:]
+        is_in_background = next((each.then for each in rest if each.then in ";&"), "") == "&"
+        if it.is_negated or is_in_background:
+            continue
+        own = use if len(rest) == 1 else _use_before(it, rest[1], use)
+        own = own._replace(is_checked=own.is_checked or exits_on_error)
+        work = _first_work(it)
+        if work is not None and _hides_failure(rest, own, is_last_list=use.is_checked):
+            yield Pipe(it, work, own)
+        inner = own._replace(is_result=own.is_result and len(it.commands) == 1)
+        for command in it.commands:
+            yield from _pipes_within(command, inner, exits_on_error=exits_on_error)
+
+
+def _use_before(pipeline: Pipeline, following: Pipeline, of_list: Use) -> Use:
+    reads_status = any(
+        "$?" in it.text or "$?" in "".join(it.assignments) for it in following.commands
+    )
+    return Use(pipeline.then != ";" or reads_status, is_quoted=of_list.is_quoted)
+
+
+def _hides_failure(rest: Sequence[Pipeline], use: Use, *, is_last_list: bool) -> bool:
+    """Judge the first pipeline, whose work is not its last program."""
+    pipeline, last = rest[0], rest[0].commands[-1]
+    if is_check(last):
+        # `work | grep -q OK` asks for grep's result, but `… | grep -q ERROR && alert` does not.
+        return is_last_list and len(rest) > 1 and is_chain(rest, "&&")
+    if pipeline.then == "||" and rest[1].commands[0].text in ("true", ":"):
+        return last.program in GREPS  # there, it is meant only for grep's empty result
+    return use.is_checked or _overwrites_file(last)
+
+
+def _pipes_within(command: Command, use: Use, *, exits_on_error: bool) -> Iterator[Pipe]:
+    if command.program in ("for", "while", "until"):
+        use = use._replace(is_result=False)
+    for body in bodies(command):
+        yield from hiding_pipes(body, use, exits_on_error=exits_on_error)
+    if _RUNS_CODE.search(command.text):
+        with suppress(ValueError):  # quotes within `$( )` can confuse shlex
+            code = parse(shlex.split(command.words[-1])[0], is_bash=True)
+            yield from hiding_pipes(code, Use(use.is_checked, is_quoted=True), exits_on_error=False)
+
+
+def bodies(block: Command) -> list[list[Pipeline]]:
+    """Return the lists of a block, without its conditions."""
+    if block.program == "if":  # conditions and branches alternate, and `else` has no condition
+        return [*block.parts[1:-1:2], *block.parts[-1:]]
+    return block.parts[-1:]
+
+
+def _first_work(pipeline: Pipeline) -> int | None:
+    for index, it in enumerate(pipeline.commands[:-1]):
+        if _is_work(it) or _INPUT.fullmatch(it.text):
+            return index
+    return None
+
+
+def _is_work(command: Command) -> bool:
+    if command.parts:
+        return any(
+            _is_work(it) for body in bodies(command) for each in body for it in each.commands
+        )
+    is_tool = command.program in QUERIES or _NO_WORK.fullmatch(command.text)
+    return not (is_tool or is_setup(command) or searches(command))
+
+
+def searches(command: Command) -> bool:
+    """Whether it runs a grep, as `xargs grep` and `ssh HOST grep` do too."""
+    return any(_SEARCH.fullmatch(it.rpartition("/")[2]) for it in command.words)
+
+
+def is_check(command: Command) -> bool:
+    """Whether it is a grep that is there for its exit status, and not to filter."""
+    if command.program not in GREPS:
+        return False
+    if any(map(_CHECK_OPTION.fullmatch, command.words)):
+        return True
+    is_discarded = any(it == "/dev/null" and to[0] != "2" for to, it in command.redirections)
+    return is_discarded and not any(map(_INVERTS.fullmatch, command.words))
+
+
+def _overwrites_file(command: Command) -> bool:
+    return any(to in (">", "1>", ">|") and it[:5] != "/dev/" for to, it in command.redirections)
