@@ -140,7 +140,7 @@ class Admission:
         self.reserved_tags = state.nodes.index.reserved_tags
         self.state = state
         self.explanations: dict[tuple[object, ...], str] = {}
-        """By `key`, why no node takes such a run. The load only grows, so they stay true."""
+        """By strategy and `key`, why no node takes such a run. It stays true as the load grows."""
         self._eligible: dict[tuple[object, ...], list[Node]] = {}
         self._candidates: dict[tuple[object, ...], list[Node] | Blocked] = {}
         self._added = Counter[str]()
@@ -213,15 +213,14 @@ class Admission:
     ) -> list[Node] | Blocked:
         """Return the nodes on which the run waits for capacity.
 
-        `busy` and quiet nodes, those with a faulty capability that the run needs, the leader and
-        `avoid` are candidates only if there is no other.
+        `busy` nodes, and those that `_preferred` leaves out, are candidates only if there is no other.
         """
         if needs.node and (node := self.state.nodes.get(needs.node)):
             for rule in RULES[:-1]:  # faster than `_filter`, for jobs that run on every node
                 if blocked := rule(node, needs, self):
                     return Blocked(blocked.reason)
             return [node]
-        key = (avoid, busy, *self.key(needs))
+        key = (avoid, busy, needs.spec.target.strategy, *self.key(needs))
         if key not in self._candidates:
             found = self._filter(self.suitable(needs), needs, RULES[1:-1])
             if not isinstance(found, Blocked):
@@ -274,19 +273,23 @@ class Admission:
         return nodes
 
     def _preferred(self, nodes: list[Node], needs: Requirements, avoid: str) -> list[Node]:
-        """Apply the preferences, the strongest first. One that would leave no node is ignored.
+        """Apply the preferences, the job's own first. One that would leave no node is ignored."""
+        leader, quiet, strategy = self.known.leader, self.known.quiet, needs.spec.target.strategy
+        if avoid:  # a retry gains nothing on a node that is known to be unable to run it
+            nodes = [it for it in self._healthy(nodes, needs) if it.name != avoid] or nodes
+        if strategy != "hash":  # which keeps a job on its node until that is down
+            # The leader cannot be down, even if its own report is late.
+            nodes = [it for it in nodes if it.name == leader or it.name not in quiet] or nodes
+        nodes = self._healthy(nodes, needs) or nodes
+        # The other strategies are the user's choice: on two nodes, `spread` must use both.
+        return _avoiding(nodes, (leader,)) if strategy == "least_loaded" else nodes
 
-        For example, a retry that should avoid n2 stays there if the only other node is the leader.
-        """
-        leader, quiet = self.known.leader, self.known.quiet
-        # The leader cannot be down, even if its own report is late.
-        responsive = [it for it in nodes if it.name == leader or it.name not in quiet]
-        nodes = responsive or nodes
-        if (required := needs.capabilities) and (faults := self.known.faults):
-            healthy = [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))]
-            nodes = healthy or nodes
-        nodes = _avoiding(nodes, (leader,))
-        return _avoiding(nodes, (avoid,))
+    def _healthy(self, nodes: list[Node], needs: Requirements) -> list[Node]:
+        """Return the nodes on which no capability that the run needs fails its health check."""
+        required, faults = needs.capabilities, self.known.faults
+        if not (required and faults):
+            return nodes
+        return [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))]
 
 
 def _avoiding(nodes: list[Node], names: Container[str]) -> list[Node]:

@@ -39,7 +39,7 @@ def obstacle_for(admission: Admission, needs: Requirements) -> Obstacle | None:
     blocked = admission.admit(needs)
     if not isinstance(blocked, Blocked):
         return None
-    key = admission.key(needs)
+    key = (needs.spec.target.strategy, *admission.key(needs))
     if key not in admission.explanations:
         admission.explanations[key] = _explain(admission, needs)
     return Obstacle(blocked.reason, admission.explanations[key])

@@ -98,6 +98,7 @@ class Needs(NamedTuple):
     is_member: bool
     """A group member does not wait for a target node that is down."""
     avoided_node: str
+    strategy: str
     start_rules: tuple[object, ...]
     """The job's pause, calendars and dates, if they apply when the run starts."""
     window: timedelta | None
@@ -381,6 +382,7 @@ def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str])
         target=key.required_node,
         is_member=key.is_member and bool(key.target) and not key.is_retry,
         avoided_node=key.last_node if spec.retries.other_node else "",
+        strategy=spec.target.strategy,
         start_rules=start_rules,
         window=timedelta(seconds=spec.misfire.window_seconds) if has_limit else None,
         window_from="turn" if key.counts_from_turn else "due_time",

@@ -420,7 +420,7 @@ class OtherNode(Watch):
     """A retry that asks for another node gets one when there is one."""
 
     def after(self, command, _outcome) -> Found:
-        # During faults, the other nodes may be late with their reports (reference/guarantees.md).
+        # During faults, the other nodes may be down before the state says so (reference/guarantees.md).
         if not isinstance(command, AssignRuns) or not self.account.is_calm:
             return
         for assignment in command.assignments:
@@ -430,13 +430,11 @@ class OtherNode(Watch):
             spec = self.account.definition_of(run)
             if not spec.retries.other_node or run.node != run.attempts[-1].node or run.target:
                 continue
-            leader = command.by.partition(":")[2]
             others = [
                 node.name
                 for node in self.state.nodes.values()
                 if matches(spec.target, node) and node.up and not node.draining
-                # The leader leaves runs to the other nodes (jobs/placement.md).
-                if node.name not in (leader, run.node)
+                if node.name != run.node
             ]
             if others:
                 yield "placement", f"again on {run.node}, not on {others}: {told(run)}"

@@ -78,9 +78,25 @@ def test_cached_results_are_not_shared_between_different_requirements():
 def test_the_leader_and_quiet_nodes_are_a_last_resort():
     cluster = Cluster("n1", "n2")
     required = needs(cluster)
-    assert names(admission(cluster).admit(required, avoid="n2")) == ["n2"]
+    assert names(admission(cluster).admit(required)) == ["n2"]
     assert names(admission(cluster, quiet={"n2"}).admit(required)) == ["n1"]
     assert names(admission(cluster, quiet={"n2"}, down={"n1"}).admit(required)) == ["n2"]
+
+
+def test_a_retry_leaves_its_node_also_for_the_leader_or_a_quiet_node():
+    cluster = Cluster("n1", "n2")
+    required = needs(cluster)
+    assert names(admission(cluster).admit(required, avoid="n2")) == ["n1"]
+    assert names(admission(cluster, quiet={"n2"}).admit(required, avoid="n1")) == ["n2"]
+    assert names(admission(cluster, down={"n1"}).admit(required, avoid="n2")) == ["n2"]
+
+
+def test_a_retry_stays_if_the_other_node_fails_a_health_check_that_it_needs():
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("n1", capabilities=("vault",))))
+    cluster.do(PutNode(at=NOON, node=node("n2", capabilities=("vault",))))
+    required = replace(needs(cluster), capabilities=frozenset({"vault"}))
+    assert names(admission(cluster, faults={"n1": ("vault",)}).admit(required, "n2")) == ["n2"]
 
 
 def test_a_run_waits_for_a_full_follower_instead_of_using_the_leader():

@@ -29,9 +29,9 @@ def one_by_one(cluster, job, runs):
 def test_spread_takes_the_node_that_the_job_has_not_used_for_the_longest_time():
     cluster = Cluster("n1", "n2", "n3", "n4")
     job = cluster.add_job(schedule="@manual", target=Target(strategy="spread"))
-    went = one_by_one(cluster, job, 9)
-    assert Counter(went) == {"n2": 3, "n3": 3, "n4": 3}
-    assert all(len(set(went[k : k + 3])) == 3 for k in range(7))
+    went = one_by_one(cluster, job, 12)
+    assert Counter(went) == {"n1": 3, "n2": 3, "n3": 3, "n4": 3}
+    assert all(len(set(went[k : k + 4])) == 4 for k in range(9))
 
 
 def test_spread_puts_runs_of_one_moment_on_different_nodes_whatever_else_they_do():
@@ -40,11 +40,11 @@ def test_spread_puts_runs_of_one_moment_on_different_nodes_whatever_else_they_do
     for key in "abc":
         cluster.trigger(busy, key=key)
     job = cluster.add_job(schedule="@manual", overlap="allow", target=Target(strategy="spread"))
-    for key in "123456":
+    for key in "12345678":
         cluster.trigger(job, key=key)
     cluster.decide()
     went = Counter(run.node for run in cluster.open_runs() if run.job == "job")
-    assert went == {"n2": 2, "n3": 2, "n4": 2}
+    assert went == {"n1": 2, "n2": 2, "n3": 2, "n4": 2}
 
 
 @pytest.mark.parametrize("connected_to", ["n3", ""])
@@ -70,6 +70,35 @@ def test_hash_keeps_a_job_on_its_node_and_random_does_not():
     assert len(set(one_by_one(cluster, kept, 6))) == 1
     roams = cluster.add_job("roams", "@manual", target=Target(strategy="random"))
     assert len(set(one_by_one(cluster, roams, 12))) > 1
+
+
+@pytest.mark.parametrize("change", ["leads", "is quiet"])
+def test_hash_keeps_a_job_on_its_node_while_that_is_up(change):
+    cluster = Cluster("n1", "n2", "n3")
+    job = cluster.add_job(schedule="@manual", target=Target(strategy="hash", nodes=("n2", "n3")))
+    (first,) = one_by_one(cluster, job, 1)
+    if change == "leads":
+        cluster.leader = first
+    else:
+        cluster.quiet = frozenset({first})
+    assert one_by_one(cluster, job, 1) == [first]
+
+
+@pytest.mark.parametrize("strategy", ["spread", "random"])
+def test_a_chosen_strategy_uses_both_of_two_nodes(strategy):
+    cluster = Cluster("n1", "n2")
+    job = cluster.add_job(schedule="@manual", target=Target(strategy=strategy))
+    assert set(one_by_one(cluster, job, 12)) == {"n1", "n2"}
+
+
+def test_a_run_that_waits_for_a_follower_does_not_hold_up_one_that_may_use_the_leader():
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("n2", max_runs=1)))
+    for name, strategy in ("a", "least_loaded"), ("b", "least_loaded"), ("c", "spread"):
+        cluster.now += timedelta(seconds=1)
+        cluster.trigger(cluster.add_job(name, "@manual", target=Target(strategy=strategy)))
+    cluster.decide()
+    assert [run.node for run in cluster.open_runs()] == ["n2", None, "n1"]
 
 
 @pytest.mark.parametrize(("limit", "running"), [(0, 0), (1, 1), (3, 3), (9, 5)])
