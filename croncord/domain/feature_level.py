@@ -173,6 +173,7 @@ class Rule(Enum):
     CAUSES_FROM_RUNS = 7, "An acknowledged failure without a stored cause has that of its run"
     DERIVED_ALERTS = 7, "The leader sends an event channel the open alerts that it lacks"
     ALERTS_FIRST = 7, "Routine notifications never displace an alert from the queue"
+    LOST_RUNS_LACK_DURATION = 7, "A lost run does not count as running until its loss was noticed"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -374,7 +374,10 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         *((f"attempt {it.number} error", fmt.cell(it.error)) for it in run.attempts if it.error),
         ("started", fmt.absolute(run.started_at, now)),
         ("start delay", fmt.took(run.lateness_ms)),
-        ("finished", fmt.absolute(run.finished_at, now)),
+        (
+            "marked as lost" if run.state == "lost" else "finished",
+            fmt.absolute(run.finished_at, now),
+        ),
         ("exit", format_exit(run)),
         ("CPU time", _seconds(run.cpu_seconds)),
         ("peak memory", fmt.size(run.max_rss_bytes)),

@@ -57,6 +57,8 @@ def script_time(run: Run) -> ScriptTime | None:
     """Return the script's time from a run's result; None if the script never started."""
     if run.started_at is None or run.finished_at is None:
         return None
+    if run.state is RunState.LOST:  # `finished_at` is when that was noticed, such as after a boot
+        return ScriptTime(run.started_at, timedelta())
     return ScriptTime(run.started_at, run.finished_at - run.started_at)
 
 

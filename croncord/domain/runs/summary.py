@@ -4,7 +4,8 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, TypedDict
 
-from croncord.domain.runs.record import Run, milliseconds
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Attempt, Run, milliseconds
 from croncord.domain.runs.superseding import event_order
 from croncord.text.timestamps import iso_utc
 
@@ -29,7 +30,7 @@ def summary_of(run: Run) -> RunSummary:
         "state": str(run.state),
         "reason": run.reason,
         "nominal_time": iso_utc(run.nominal_time),
-        "duration_ms": ms_between(run.started_at, run.finished_at),
+        "duration_ms": duration_ms(run),
         "shard_count": run.shard_count,
         "node_left": run.node_left,
         "slot": run.slot,
@@ -43,6 +44,11 @@ def work_durations_ms(rows: Iterable[Mapping[str, Any]]) -> list[int]:
         it for it in rows if it["state"] == "succeeded" and it.get("reason") != "nothing_to_do"
     )
     return [row["duration_ms"] for row in worked if row["duration_ms"] is not None]
+
+
+def duration_ms(run: Run | Attempt) -> int | None:
+    """Return how long the script ran. Of a lost one, only the time of its discovery is known."""
+    return None if run.state is RunState.LOST else ms_between(run.started_at, run.finished_at)
 
 
 def ms_between(earlier: datetime | None, later: datetime | None) -> int | None:

@@ -143,7 +143,8 @@ class Results:
         start, duration = run.nominal_time, timedelta()
         if started := run.started_at or run.claimed_at:
             end = self._now if run.state is RunState.RUNNING else run.finished_at
-            duration = max(duration, (end or started) - started)
+            if end and run.state is not RunState.LOST:  # its host may have been off for days
+                duration = max(duration, end - started)
             is_backfill = run.trigger is Trigger.BACKFILL or run.inherited.backfill
             if not is_backfill and started < self._window.end:
                 start = max(start, started)

@@ -172,7 +172,8 @@ def _status(step: StepOutcome) -> StepStatus:
         return StepStatus(state=state, run=None, summary="", duration_ms=None)
     # The members of a run group can run one after another.
     begun = min((it.started_at for it in group.runs if it.group and it.started_at), default=None)
-    durations = (ms_between(begun or run.started_at, run.finished_at) for run in group.runs)
+    timed = (run for run in group.runs if run.state is not RunState.LOST)
+    durations = (ms_between(begun or run.started_at, run.finished_at) for run in timed)
     longest = max((it for it in durations if it is not None), default=None)
     state = shown_state(group.status, group.run.reason)
     summary = group.text if len(group.runs) > 1 else ""

@@ -24,6 +24,7 @@ from croncord.domain.jobs.scheduled_times import omitted_since
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run, milliseconds, run_id
 from croncord.domain.runs.status import BROKEN_STATES, FAILURE_STATES
+from croncord.domain.runs.summary import duration_ms
 from croncord.domain.totals import KEPT_DAYS, SampledTotal, Total
 from croncord.logs.output.blocks import DamagedError, compress, decompress
 
@@ -114,8 +115,8 @@ def _entry_of(run: Run) -> tuple[Place, Entry]:
     elif result is Result.SKIPPED and run.reason is Reason.RESTORED:
         result = Result.RESTORED
     duration = _NO_DURATION
-    if run.started_at and run.finished_at and not run.had_no_work:
-        duration = max(0, milliseconds(run.finished_at) - milliseconds(run.started_at))
+    if (took_ms := duration_ms(run)) is not None and not run.had_no_work:
+        duration = max(0, took_ms)
     day, time = divmod(max(0, milliseconds(run.nominal_time)), DAY_MS)
     return (day, run.job_id), Entry(time, _identity(run), result.value, duration)
 

@@ -25,6 +25,7 @@ from croncord.protocol.ports import LogKey
 log = logging.getLogger(__name__)
 
 _ERROR_BYTES = 4000
+_INIT_PID = 1
 
 
 def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:
@@ -80,9 +81,18 @@ async def conclude(
     result |= {"started_ms": started_ms, **cleanup}
     if sigterm := rundir.read_json(str(directory), rundir.SIGTERM):
         result["sigterm_from"] = sigterm.get("sigterm_from")
+    if has_rebooted and (stopped_ms := _shutdown_ms(directory, result.get("sigterm_from"))):
+        result["finished_ms"] = max(stopped_ms, started_ms or 0)
     if killed_at is not None:
         result |= {"outcome": "killed", "signalled_ms": milliseconds(killed_at)}
     return result
+
+
+def _shutdown_ms(directory: Path, sigterm_from: int | None) -> int | None:
+    """Return when a shutdown terminated the script. Such a run is not lost, so it has a duration."""
+    names = (rundir.STOPPED, rundir.SIGTERM) if sigterm_from == _INIT_PID else (rundir.STOPPED,)
+    markers = (directory / name for name in names)
+    return max((it.stat().st_mtime_ns // 1_000_000 for it in markers if it.exists()), default=None)
 
 
 def _shim_errors(directory: Path) -> str:

@@ -10,6 +10,7 @@ from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import duration_ms
 from croncord.domain.runs.superseding import event_order
 from croncord.metrics import Family, Labels, Sample, gauge
 from croncord.protocol.ports import RunFilter, RunHistory
@@ -196,6 +197,6 @@ def _timestamp(at: datetime | None) -> float | None:
 
 def _duration(rows: Sequence[Run]) -> float | None:
     for row in sorted(rows, key=lambda row: (row.nominal_time, event_order(row)), reverse=True):
-        if row.started_at and row.finished_at:
-            return (row.finished_at - row.started_at).total_seconds()
+        if (took_ms := duration_ms(row)) is not None:
+            return took_ms / 1000
     return None

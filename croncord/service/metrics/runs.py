@@ -7,6 +7,7 @@ from typing import Final
 
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import duration_ms
 from croncord.metrics import DURATIONS, SECONDS, Family, Histogram, counter
 from croncord.state.command import Command
 from croncord.state.notifications.timed_alerts import RaiseAlarms
@@ -46,8 +47,8 @@ class RunTally:
             return
         if row.trigger in _ON_TIME and row.attempt == 1:
             self._lateness.observe(max(0.0, (row.started_at - row.due_at) / _SECOND))
-        if row.finished_at is not None:
-            self._durations.observe(max(0.0, (row.finished_at - row.started_at) / _SECOND))
+        if (took_ms := duration_ms(row)) is not None:
+            self._durations.observe(max(0, took_ms) / 1000)
 
     def families(self) -> Iterator[Family]:
         watched = "counted cluster-wide since this node started"

@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
+from croncord.domain.runs.summary import duration_ms
 from croncord.domain.totals import SampledTotal
 from croncord.protocol.ports import RunFilter, RunHistory
 
@@ -58,9 +59,8 @@ class Trend:
         bucket.runs += 1
         bucket.failures += is_failure
         values = bucket.failed if is_failure else bucket.succeeded
-        if run.started_at and run.finished_at and not run.had_no_work:
-            seconds = max(0.0, (run.finished_at - run.started_at).total_seconds())
-            values.setdefault(DURATION, []).append(seconds)
+        if (took_ms := duration_ms(run)) is not None and not run.had_no_work:
+            values.setdefault(DURATION, []).append(max(0, took_ms) / 1000)
         self.add_metrics(bucket, run)
 
     def add_metrics(self, bucket: Bucket, run: Run) -> None:

@@ -9,7 +9,7 @@ from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.failure_cause import error_of, one_line
 from croncord.domain.runs.outcome import GroupOutcome
 from croncord.domain.runs.record import Execution, LogInfo, Run
-from croncord.domain.runs.summary import ms_between
+from croncord.domain.runs.summary import duration_ms, ms_between
 from croncord.operations.runs import (
     ApprovalView,
     AttemptView,
@@ -64,7 +64,7 @@ def run_view(
         attempts=[
             AttemptView.of(
                 attempt,
-                duration_ms=ms_between(attempt.started_at, attempt.finished_at),
+                duration_ms=duration_ms(attempt),
                 log=LogView.of(
                     attempt.log,
                     copies=where,
@@ -83,7 +83,7 @@ def run_view(
         flow=run.flow_id,
         is_later=run.is_later and run.is_open,
         lateness_ms=ms_between(run.due_at, run.started_at),
-        duration_ms=ms_between(run.started_at, run.finished_at),
+        duration_ms=duration_ms(run),
         log=LogView.of(
             log or run.log,
             copies=copies,

@@ -141,6 +141,28 @@ def test_a_stalled_leader_still_skips_a_real_overlap():
     assert (skips(cluster), active(cluster)) == ([(20, "overlap")], [])
 
 
+@pytest.mark.parametrize("back_at", [130, 170], ids=["late start", "catch-up"])
+@pytest.mark.parametrize("is_result_first", [True, False])
+def test_a_run_that_a_crash_ended_does_not_overlap_the_next(back_at, is_result_first):
+    cluster, first = with_first_run("10 0 * * * *")
+    spec = msgspec.structs.replace(cluster.state.jobs[first.job_id].spec, schedule=("2 * * * *",))
+    cluster.do(cluster.put_job(spec, first.job_id))
+    cluster.now = at(back_at)
+    if not is_result_first:
+        cluster.decide()
+    finish(cluster, first, 10, back_at, RunState.LOST)
+    assert skips(cluster) == []
+    assert [run.nominal_time for run in cluster.claim_all()] == [at(120)]
+
+
+def test_a_lost_run_overlaps_until_it_is_noticed_below_feature_level_7():
+    cluster, first = with_first_run()
+    cluster.state.level = 6
+    cluster.run_until(at(22))
+    finish(cluster, first, 10, 22, RunState.LOST)
+    assert skips(cluster) == [(20, "overlap")]
+
+
 def test_a_retry_delay_is_the_jobs_own_overlap():
     cluster, first = with_first_run(retries=Retries(count=1, delay_seconds=15))
     cluster.run_until(at(20.5))

@@ -33,7 +33,8 @@ def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
     if run.reason == "unreported":
         yield Step("Not reported", run.finished_at, f"by {run.delegated_to}", "warn")
     elif run.finished_at:
-        yield Step("Finished", run.finished_at, _since(before, run.finished_at), _result_tone(run))
+        word = "Marked as lost" if run.state == "lost" else "Finished"
+        yield Step(word, run.finished_at, _since(before, run.finished_at), _result_tone(run))
     elif run.state == "running":
         yield Step("Running", None, "", "run")
     elif run.state in OPEN_STATES:

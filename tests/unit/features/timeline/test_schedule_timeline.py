@@ -78,6 +78,13 @@ async def test_jobs_are_ordered_by_next_run_and_paused_jobs_plan_nothing(backend
 
 
 @pytest.mark.usefixtures("fixed_date")
+async def test_a_lost_run_has_no_bar_across_the_outage(backend):
+    record_run(backend, await backend.job(), PAST + HOUR, "lost", minutes=300)
+    (row,) = await rows(backend, PAST)
+    assert hours(row.runs, PAST) == [(1, 1)]
+
+
+@pytest.mark.usefixtures("fixed_date")
 async def test_band_of_a_frequent_job_keeps_a_single_failure(backend):
     job = await backend.job(schedule="@every 1s")
     ids = [

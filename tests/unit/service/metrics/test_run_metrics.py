@@ -48,6 +48,14 @@ async def test_a_record_whose_log_is_committed_later_is_not_counted_twice(backen
     assert await counts(backend, "croncord_runs_ended_total") == {("succeeded",): 1}
 
 
+async def test_the_time_until_a_loss_was_noticed_is_no_duration(backend):
+    await backend.job()
+    await backend.ran(state="lost")
+    assert await bucket(backend, "croncord_run_duration_seconds", "+Inf") == 0
+    families = {it.name: it for it in await backend.services.metrics.families(ADMIN)}
+    assert not families["croncord_job_last_duration_seconds"].samples
+
+
 async def test_lateness_counts_for_scheduled_runs_and_duration_for_all(backend):
     await backend.job()
     row = backend.run_history.get(await backend.ran())

@@ -54,6 +54,14 @@ async def test_bucket_has_the_median_and_maximum_of_its_successes_and_counts_fai
 
 
 @pytest.mark.parametrize("days", ["", "90"])
+async def test_the_outage_after_a_crash_is_not_charted_as_a_duration(backend, days):
+    job = await job_with(backend, [(DAY, 10, {}), (9 * DAY, 7200, {"state": RunState.LOST})])
+    found = await shown(backend, job, days=days)
+    assert [it.failures for it in found["columns"]] == [1, 0]
+    assert "2 h" not in repr(found["charts"])
+
+
+@pytest.mark.parametrize("days", ["", "90"])
 async def test_slowdown_of_a_monthly_job_is_stated(backend, days):
     job = await job_with(backend, [(DAY, 90, {}), (31 * DAY, 70, {}), (61 * DAY, 60, {})])
     found = await shown(backend, job, days=days)
