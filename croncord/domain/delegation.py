@@ -9,9 +9,9 @@ import msgspec
 from croncord.domain.feature_level import since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
-from croncord.domain.runs.delays import jitter_seconds
+from croncord.domain.runs.delays import with_jitter
 from croncord.domain.runs.lifecycle import REASONS_SINCE_7, MaybeReason, Reason, RunState, Trigger
-from croncord.domain.runs.record import Kill, Run, milliseconds, run_id, tick_key
+from croncord.domain.runs.record import Kill, Run, run_id, tick_key
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
 """After this long without a report, a run is lost."""
@@ -143,10 +143,11 @@ class Entry(Value, frozen=True, kw_only=True):
         return run_id(job_id, self.time, tick_key(self.set_back_at), target)
 
 
-def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry) -> Run:
+def run_of(
+    job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry, *, level: int
+) -> Run:
     """Return the pending record of an entry, for both its script and the run history."""
     trigger = Trigger.CATCH_UP if entry.action in ("caught_up", "returned") else Trigger.SCHEDULE
-    delay = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(entry.time))
     defaults, given = job.spec.default_parameter_values(), entry.parameters or {}
     # A worker must not pass its own values to a rerun on another node.
     known = {(it.name, value) for it in job.spec.parameters for value in it.by_schedule.values()}
@@ -159,7 +160,7 @@ def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entr
         image=job.spec.container.image,
         nominal_time=entry.time,
         business_date=entry.business_date,
-        due_at=entry.time + timedelta(seconds=delay),
+        due_at=with_jitter(job, entry.time, level),
         trigger=Trigger.EVERY_NODE if target else trigger,
         state=RunState.PENDING,
         delegated_to=node,

@@ -174,6 +174,7 @@ class Rule(Enum):
     DERIVED_ALERTS = 7, "The leader sends an event channel the open alerts that it lacks"
     ALERTS_FIRST = 7, "Routine notifications never displace an alert from the queue"
     LOST_RUNS_LACK_DURATION = 7, "A lost run does not count as running until its loss was noticed"
+    JITTER_BEFORE_END = 7, "Jitter does not move a start past `end_at`"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -68,7 +68,7 @@ class Deferrals:
     def known_skip(self, job: Job, scheduled_at: datetime, earlier: Iterable[Run]) -> Skip | None:
         """Return the skip that one of these active runs is already known to cause."""
         for run in earlier:
-            skip = skip_for(scheduled_at, run, job, self.script_of(run), self._facts.now)
+            skip = self._skip_for(scheduled_at, run, job, self.script_of(run))
             # A run that lacks a node is no overlap, even if it also has locks or was requested.
             if skip and not (run.state is RunState.PENDING and self.obstacle(job, [run])):
                 return skip
@@ -85,7 +85,7 @@ class Deferrals:
             ):
                 continue
             if script.started_at + script.duration > scheduled_at and (
-                skip := skip_for(scheduled_at, run, job, script, self._facts.now)
+                skip := self._skip_for(scheduled_at, run, job, script)
             ):
                 return skip
         return None
@@ -120,7 +120,7 @@ class Deferrals:
         if run.job_version != job.version and self._placer.obstacle_of(run):
             return overlap_with(run.id)  # only the job's earlier definition lacks a node
         if script := self.script_of(run):
-            late = script.started_at - ready_at(run, job, self._facts.now)
+            late = script.started_at - ready_at(run, job, self._facts.now, self._state.level)
             is_current = run.node not in self._facts.quiet
             cause = f"started {max(0.0, late.total_seconds()):.1f} s late" if is_current else ""
         elif run.node is None:
@@ -129,6 +129,11 @@ class Deferrals:
             cause = "" if run.claimed_at else f"had not been accepted by node {run.node} yet"
         cause = cause or f"had no result from node {run.node} yet"
         return Skip(Reason.CLUSTER_DELAY, f"run {run.id} {cause}")
+
+    def _skip_for(
+        self, scheduled_at: datetime, run: Run, job: Job, script: ScriptTime | None
+    ) -> Skip | None:
+        return skip_for(scheduled_at, run, job, script, self._facts.now, level=self._state.level)
 
     def _skip_deferred(self, run: Run) -> Skip | None:
         job = self._state.job_version(run.job_id, run.job_version)

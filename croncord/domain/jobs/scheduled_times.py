@@ -1,13 +1,13 @@
 """The earliest start for a scheduled time, and the usual interval of a schedule."""
 
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import islice
 
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job
-from croncord.domain.runs.delays import jitter_seconds
-from croncord.domain.runs.record import milliseconds
+from croncord.domain.runs.delays import with_jitter
 from croncord.schedule import compile_all
 
 _MONDAY = datetime(2026, 1, 5, tzinfo=UTC)
@@ -33,8 +33,7 @@ def omitted_since(detail: str) -> datetime | None:
 
 def due_at(job: Job, nominal_time: datetime) -> datetime:
     """Return the earliest start: the scheduled time plus the job's deterministic jitter."""
-    delay = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(nominal_time))
-    return nominal_time + timedelta(seconds=delay)
+    return with_jitter(job, nominal_time, LEVEL)
 
 
 @lru_cache(maxsize=20_000)

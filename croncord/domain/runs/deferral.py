@@ -12,10 +12,10 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from croncord.domain.model import Job
-from croncord.domain.runs.delays import jitter_seconds
+from croncord.domain.runs.delays import with_jitter
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState
-from croncord.domain.runs.record import Run, milliseconds
+from croncord.domain.runs.record import Run
 
 ON_TIME: Final = timedelta(seconds=1)
 """A start within this time is not late."""
@@ -67,7 +67,7 @@ def is_scheduled(run: Run) -> bool:
     return gates_of(run).overlap == "policy"
 
 
-def ready_at(run: Run, job: Job, now: datetime) -> datetime:
+def ready_at(run: Run, job: Job, now: datetime, level: int) -> datetime:
     """Return when the run's current attempt would have started in a cluster without any delay."""
     is_retry = bool(run.attempts) and run.attempts[-1].state is not RunState.LOST
     was_queued = run.assigned_at != run.decided_at
@@ -76,18 +76,23 @@ def ready_at(run: Run, job: Job, now: datetime) -> datetime:
         return max(run.due_at, run.assigned_at or now)
     if is_retry:
         return run.due_at
-    jitter = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(run.nominal_time))
-    return run.nominal_time + timedelta(seconds=jitter)
+    return with_jitter(job, run.nominal_time, level)
 
 
 def skip_for(
-    scheduled_at: datetime, earlier: Run, job: Job, script: ScriptTime | None, now: datetime
+    scheduled_at: datetime,
+    earlier: Run,
+    job: Job,
+    script: ScriptTime | None,
+    now: datetime,
+    *,
+    level: int,
 ) -> Skip | None:
     """Return why `earlier` causes a scheduled time to be skipped; None if it does not so far."""
     created_at = earlier.nominal_time if is_scheduled(earlier) else earlier.decided_at
     if max(created_at, earlier.nominal_time) - scheduled_at > ON_TIME:
         return None
-    ready = ready_at(earlier, job, now)
+    ready = ready_at(earlier, job, now, level)
     if scheduled_at - ready > (script.duration if script else timedelta()):
         return None
     if script and script.started_at > scheduled_at and script.started_at - ready > ON_TIME:

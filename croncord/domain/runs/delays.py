@@ -1,7 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The delays before a start: jitter, and the wait for a retry."""
 
-from croncord.domain.model import Retries
+from datetime import datetime, timedelta
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.model import Job, Retries
+from croncord.domain.runs.record import milliseconds
 from croncord.domain.runs.stable_hash import stable_hash
 
 
@@ -10,6 +14,15 @@ def jitter_seconds(limit_seconds: int, job_id: str, nominal_ms: int) -> float:
     if limit_seconds == 0:
         return 0.0
     return stable_hash(job_id, str(nominal_ms)) % (limit_seconds * 1000) / 1000
+
+
+def with_jitter(job: Job, nominal_time: datetime, level: int) -> datetime:
+    """Return the earliest start for a scheduled time. The delay stays within `end_at`."""
+    seconds = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(nominal_time))
+    delay, end_at = timedelta(seconds=seconds), job.spec.end_at
+    if end_at is not None and nominal_time < end_at and Rule.JITTER_BEFORE_END.applies_at(level):
+        delay %= end_at - nominal_time
+    return nominal_time + delay
 
 
 def retry_delay_seconds(retries: Retries, failed_attempt: int) -> float | None:

@@ -160,7 +160,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             version = state.job_version(job.id, entry.job_version) or job
         if version is None:
             return []
-        run = run_of(version, self.node, owner.terms.target, owner.shard, entry)
+        run = run_of(version, self.node, owner.terms.target, owner.shard, entry, level=state.level)
         known = state.run(run.id)
         if known and not known.is_unreported:
             return []

@@ -26,7 +26,7 @@ def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[R
     for run in state.in_order(it for it in others if it.waits_deferred):
         if state.has(Rule.OVERLAP_BY_OWN_SCOPE) and not _waits_for(state, run, ended):
             continue
-        skip = skip_for(run.nominal_time, ended, job, script, command.at)
+        skip = skip_for(run.nominal_time, ended, job, script, command.at, level=state.level)
         if skip is not None and run.id in state.open_runs:
             skip = true_cause(skip, [run])
             skipped = not_launched(run, skip.state, skip.reason, command, skip.detail)

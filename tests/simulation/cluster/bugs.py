@@ -330,7 +330,7 @@ def lost_stays_lost(patch: Patch) -> None:
 @bug("false-overlap")
 def any_active_run_is_an_overlap(patch: Patch) -> None:
     """The cluster's own delay is recorded as the job's overlap."""
-    patch(deferral, "skip_for", lambda _at, earlier, *_rest: deferral.overlap_with(earlier.id))
+    patch(deferral, "skip_for", lambda _at, earlier, *_rest, **_: deferral.overlap_with(earlier.id))
 
 
 @bug("overlap")

@@ -409,3 +409,14 @@ def test_many_runs_at_one_instant_are_decided_earlier():
             told[workers] = (at(60) - cluster.now).total_seconds()
             cluster.now = wake_at
     assert told == {10: 1.0, 205: 2.0, 1000: 2.0}
+
+
+def test_jitter_neither_starts_a_run_after_the_end_date_nor_drops_it():
+    cluster = Cluster()
+    fields = {"schedule": "1 12 * * *", "jitter_seconds": 3600}
+    for number in range(10):
+        cluster.add_job(f"job{number}", end_at=at(120), **fields)
+    cluster.run_until(at(60))
+    starts = {run.due_at for run in cluster.open_runs()}
+    assert len(starts) == 10
+    assert at(60) <= min(starts) <= max(starts) < at(120)
