@@ -23,7 +23,8 @@ from croncord.cli.jobs.saving import not_atomic
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import note
 from croncord.client.http import Transport
-from croncord.domain.fields import merge_patch, write_fields
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.input_fields import merge_job_patch
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, Forbidden, Invalid, NotFound, TooLarge, Unreachable
@@ -73,7 +74,7 @@ class _Edit:
             apply_list_changes(patch, item.job, list_changes(args), inherited)
             replace_code(patch, item.job, args.command)
             before = read_job_without_patterns(item.job)
-            after = read_job_without_patterns(merge_patch(item.job, patch))
+            after = read_job_without_patterns(merge_job_patch(item.job, patch))
         except Invalid as error:
             item.reject("; ".join(f"{it.field}: {it.message}" for it in error.errors))
             return

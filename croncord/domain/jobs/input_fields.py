@@ -11,7 +11,7 @@ from datetime import date, time
 from decimal import Decimal
 from typing import Any, Final
 
-from croncord.domain.fields import field_types
+from croncord.domain.fields import field_types, merge_patch
 from croncord.domain.jobs.container_rules import NETWORK_NAME_HINT
 from croncord.domain.jobs.field_table import LOG_TEXTS, Kind, fields_of_kind
 from croncord.domain.jobs.field_text import dependency, parse_command, wait_condition
@@ -37,6 +37,7 @@ _RUNTIME_OPTIONS: Final = {
     "cpus": "limits.cpu_percent",
 }
 _DEFAULT_JOB: Final = JobSpec(name="", script="")
+DEFAULT_RETRY_CAP: Final = _DEFAULT_JOB.retries.max_delay_seconds
 
 
 def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
@@ -60,6 +61,18 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(schedule, list | tuple):
         plain["schedule"] = [as_typed(e) if isinstance(e, str) else e for e in schedule]
     return plain
+
+
+def merge_job_patch(fields: Mapping[str, Any], patch: Mapping[str, Any]) -> dict[str, Any]:
+    """Apply a JSON merge patch to a stored job. A raised retry cap keeps following the delay."""
+    old, change = fields.get("retries", {}), expand_short_forms(patch)
+    merged: dict[str, Any] = merge_patch(fields, change)
+    has_followed = old.get("delay_seconds") == old.get("max_delay_seconds", 0) > DEFAULT_RETRY_CAP
+    new = change.get("retries")
+    given = new if isinstance(new, Mapping) else {}
+    if has_followed and "delay_seconds" in given and "max_delay_seconds" not in given:
+        del merged["retries"]["max_delay_seconds"]
+    return merged
 
 
 def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:

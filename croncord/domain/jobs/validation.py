@@ -25,7 +25,7 @@ from croncord.domain.jobs.container_rules import (
 )
 from croncord.domain.jobs.fan_out import fan_out_errors
 from croncord.domain.jobs.field_table import FIELDS, value_of
-from croncord.domain.jobs.input_fields import explain_error, plain_fields
+from croncord.domain.jobs.input_fields import DEFAULT_RETRY_CAP, explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
     PatternCheck,
@@ -34,7 +34,7 @@ from croncord.domain.jobs.parameters import (
     with_plain_defaults,
 )
 from croncord.domain.jobs.wait_rules import wait_errors
-from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
+from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Retries
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import day_start_errors
 from croncord.domain.runs.exit_codes import exit_code_errors
@@ -136,9 +136,17 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
         tags=tuple(dict.fromkeys(spec.tags)),
         secrets=tuple(dict.fromkeys(spec.secrets)),
         parameters=with_plain_defaults(spec.parameters),
+        retries=_with_fitting_cap(spec.retries),
         start_at=spec.start_at and utc_milliseconds(spec.start_at),
         end_at=spec.end_at and utc_milliseconds(spec.end_at),
     )
+
+
+def _with_fitting_cap(retries: Retries) -> Retries:
+    """Raise the default cap to a longer delay. It is stored so, which every release accepts."""
+    if retries.max_delay_seconds == DEFAULT_RETRY_CAP < retries.delay_seconds:
+        return msgspec.structs.replace(retries, max_delay_seconds=retries.delay_seconds)
+    return retries
 
 
 def _with_container_hint(error: FieldError, fields: Mapping[str, Any]) -> FieldError:
@@ -367,7 +375,8 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     if retries.max_delay_seconds < retries.delay_seconds:
         yield FieldError(
             "retries.max_delay_seconds",
-            f"{retries.max_delay_seconds} is less than retries.delay_seconds ({retries.delay_seconds}), the delay before the first retry",
+            f"{retries.max_delay_seconds} is less than retries.delay_seconds ({retries.delay_seconds}), the delay before the first retry; "
+            "raise it (--retry-max-delay), or shorten the delay (--retry-delay)",
         )
 
 

@@ -7,8 +7,7 @@ from datetime import datetime
 
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import preview_days
-from croncord.domain.fields import merge_patch
-from croncord.domain.jobs.input_fields import expand_short_forms
+from croncord.domain.jobs.input_fields import merge_job_patch
 from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script
 from croncord.domain.model import Job, JobSpec
@@ -205,7 +204,7 @@ class JobService:
         if saved := self._original(caller, PutJob):
             return self._shown(caller, saved.value, state)
         job = find_job(state, caller, ref, "edit")
-        fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
+        fields = merge_job_patch(spec_json(job.spec), patch)
         spec = await self._patterns.read_job(caller, fields, job.spec)
         if patch.get("autonomous"):  # an adopted job would ignore the request
             require_qualified(state, spec, job)

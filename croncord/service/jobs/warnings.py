@@ -146,6 +146,7 @@ class JobWarnings:
         yield from _code_parameters(spec)
         yield from endless_wait_warnings(spec)
         yield from _unused_catch_up(spec)
+        yield from _unused_backoff(spec)
         yield from _unused_by_service(spec)
         yield from _lost_run_like(spec, old)
         if is_valid:
@@ -347,6 +348,16 @@ def _unused_catch_up(spec: JobSpec) -> list[str]:
         "without every_node, for_each, rollout, wait_for or @after-end."
     )
     return [text]
+
+
+def _unused_backoff(spec: JobSpec) -> Iterator[str]:
+    retries = spec.retries
+    is_growing = retries.count > 1 and retries.backoff > 1
+    if is_growing and retries.delay_seconds == retries.max_delay_seconds:
+        yield (
+            "retries.backoff has no effect, because the first delay is already the maximum. "
+            "Raise retries.max_delay_seconds (--retry-max-delay)."
+        )
 
 
 def _lost_run_like(spec: JobSpec, old: Job | None) -> Iterator[str]:

@@ -4,9 +4,8 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from croncord.domain.fields import merge_patch
 from croncord.domain.jobs.container_rules import image_error
-from croncord.domain.jobs.input_fields import expand_short_forms
+from croncord.domain.jobs.input_fields import merge_job_patch
 from croncord.domain.jobs.validation import READ_ONLY
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.inherited import CHANNELS, changed_list
@@ -61,7 +60,7 @@ def edited_fields(
     del fields["paused"]
     changed = _as_patch(body.changes, spec, inherited_channels)
     for patch in (changed, body.patch or {}, target.patch or {}):
-        fields = merge_patch(fields, expand_short_forms(patch))
+        fields = merge_job_patch(fields, patch)
         if "paused" in patch:
             fields.setdefault("paused", False)  # null resets it
     return fields

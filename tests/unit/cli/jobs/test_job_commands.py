@@ -306,3 +306,25 @@ def test_any_name_works_from_end_to_end(croncord, script):
         assert croncord("job", "create", name, "--script", script)[0] == 0
         assert json.loads(croncord("job", "show", name, "--json")[1])["name"] == name
         assert croncord("job", "delete", name)[0] == 0
+
+
+@pytest.mark.parametrize("selection", [("a",), ("--with-tag", "t", "--yes")], ids=["one", "bulk"])
+def test_the_retry_cap_follows_the_delay_unless_it_was_set(croncord, node, selection):
+    def cap_after(*options):
+        assert croncord("job", "edit", *selection, *options)[0] == 0
+        return node.job("a").retries.max_delay_seconds / 3600
+
+    croncord("job", "create", "a", "--command", "true", "--tag", "t", "--retry-delay", "2h")
+    assert node.job("a").retries.max_delay_seconds == 7200
+    assert [cap_after("--retry-delay", it) for it in ("3h", "1m", "2h")] == [3, 1, 2]
+    assert cap_after("--retry-delay", "1m", "--retry-max-delay", "2h") == 2
+    status, out, err = croncord("job", "edit", *selection, "--retry-delay", "3h")
+    assert (status != 0, "--retry-max-delay" in out + err) == (True, True)
+
+
+def test_a_backoff_that_the_cap_cancels_has_a_warning(croncord, node):
+    retries = ("--retries", "3", "--retry-delay", "2h", "--retry-backoff", "2")
+    assert (
+        "backoff has no effect" in croncord("job", "create", "a", "--command", "true", *retries)[2]
+    )
+    assert croncord("job", "edit", "a", "--retry-max-delay", "8h")[2] == ""

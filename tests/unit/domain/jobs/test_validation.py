@@ -88,7 +88,7 @@ WRONG = [
     ({"kill_grace_seconds": 3601}, "kill_grace_seconds", "from 0 to 3600"),
     ({"retries": {"count": 101}}, "retries.count", "from 0 to 100"),
     ({"retries": {"backoff": 0.5}}, "retries.backoff", "must be a number from 1 to 10"),
-    ({"retries": {"delay_seconds": 7200}}, "retries.max_delay_seconds", "is less than"),
+    ({"retries": {"max_delay_seconds": 5}}, "retries.max_delay_seconds", "--retry-max-delay"),
     ({"limits": {"log_bytes": 1}}, "limits.log_bytes", "from 1024 to"),
     ({"limits": {"cpu_percent": 0}}, "limits.cpu_percent", "from 1 to 100000"),
     ({"limits": {"memory_bytes": 1}}, "limits.memory_bytes", "from 1048576"),
