@@ -163,6 +163,14 @@ class CreatedWebhook(View, frozen=True, kw_only=True):
     created_by: str
 
 
+class RequestedRun(View, frozen=True, kw_only=True):
+    """A delayed manual run that is not due yet."""
+
+    id: str
+    job: str
+    due_at: Time
+
+
 class CreatedCredentials(View, frozen=True, kw_only=True):
     """The working credentials that a user or API token created, directly or through other tokens.
 
@@ -172,17 +180,21 @@ class CreatedCredentials(View, frozen=True, kw_only=True):
 
     tokens: list[CreatedToken]
     webhooks: list[CreatedWebhook]
+    delayed_runs: list[RequestedRun] = msgspec.field(default_factory=list)
+    """Those that the user or token itself requested. They are skipped after its removal."""
 
     def summary(self, creator: str) -> list[tuple[str, list[str]]]:
         """Group the names by the effect of removing the creator, under headings."""
         urls: dict[bool, list[str]] = {True: [], False: []}
         for it in self.webhooks:
             urls[it.created_by == creator].append(f"{it.name} (job {it.job})")
+        runs = [f"{it.id} (job {it.job}, {it.due_at})" for it in self.delayed_runs]
         kind = creator.partition(":")[0]
         groups = [
             (f"API tokens created by this {kind} remain valid", [it.name for it in self.tokens]),
             ("Webhooks and ping URLs created with those tokens still work", urls[False]),
             (f"Webhooks and ping URLs created by this {kind} have stopped working", urls[True]),
+            (f"Delayed runs requested by this {kind} will be skipped unless requested again", runs),
         ]
         return [(heading, names) for heading, names in groups if names]
 

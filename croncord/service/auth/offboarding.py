@@ -1,4 +1,4 @@
-"""The API tokens, webhooks and ping URLs that a user or token created, for offboarding."""
+"""The API tokens, webhooks, ping URLs and delayed runs that a user or token created, for offboarding."""
 
 from collections import defaultdict
 
@@ -38,11 +38,18 @@ class OffboardingService:
                 job, address, self._access.maker(address.created_by, address.created_at)
             )
         ]
+        delayed_runs = [
+            ops.RequestedRun.of(run)
+            async for job_id in paced(list(state.jobs_with_later_runs()))
+            for run in state.later_runs(job_id)
+            if run.by == creator
+        ]
         return ops.CreatedCredentials(
             tokens=[
                 ops.CreatedToken.of(it) for it in tokens if not self._policy.is_expired(it, now)
             ],
             webhooks=sorted(webhooks, key=lambda it: (it.job, it.name)),
+            delayed_runs=sorted(delayed_runs, key=lambda it: (it.due_at, it.id)),
         )
 
 

@@ -2,11 +2,15 @@
 
 import io
 import json
+from datetime import UTC, datetime
 
 import msgspec
 import pytest
 
-from tests.support.backend.services import PASSWORD
+from croncord.domain.runs.record import run_id
+from croncord.operations.auth import Creation
+from croncord.state.runs.manual import TriggerRun
+from tests.support.backend.services import ADMIN, PASSWORD
 
 pytestmark = pytest.mark.heavy
 
@@ -142,6 +146,23 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
     assert (status, "used by j" in err) == (6, True)
     assert croncord("secret", "delete", "TOKEN", "--force")[0] == 0
     assert croncord("secret", "set", "TOKEN", "--file", str(tmp_path / "none"))[0] == 2
+
+
+def test_removing_a_user_lists_their_delayed_runs(croncord, node):
+    node.do(node.backend.job("deploy"))
+    fields = {"name": "ada", "role": "operator", "password": PASSWORD}
+    node.do(node.backend.services.users.create_user(ADMIN, Creation(body=fields)))
+    at, job_id = node.backend.clock.now(), node.state.job_named("deploy").id
+    due = datetime(2198, 1, 31, 22, tzinfo=UTC)
+    request = TriggerRun(
+        at=at, by="user:ada", job_id=job_id, run_id=run_id(job_id, due), run_at=due
+    )
+    run = node.do(node.backend.services.state_client.propose(lambda _at: request))
+    assert croncord("job", "run", "deploy", "--at", "2198-02-01T22:00:00Z")[0] == 0
+    assert croncord("user", "remove", "ada")[2] == (
+        "Delayed runs requested by this user will be skipped unless requested again: "
+        f"{run.id} (job deploy, 2198-01-31T22:00:00.000Z).\n"
+    )
 
 
 def test_revoking_a_token_lists_what_it_created(croncord, node):
