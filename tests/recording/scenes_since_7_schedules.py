@@ -1,7 +1,8 @@
 """Scheduled runs since feature level 7."""
 
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from tests.recording.scene import Scene, at, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene
@@ -24,4 +25,17 @@ def jitter_ends_with_the_job() -> Scene:
     first = cluster.claim(cluster.tick(job, "n2"))
     cluster.tick(job, is_deferred=True)
     cluster.finish(first, finished_at=first.claimed_at)
+    return cluster
+
+
+@scene
+def skips_outlast_the_run_that_they_waited_for() -> Scene:
+    """Only the success of a run after the last skip ends their alert and their failure."""
+    cluster = listened("chat")
+    job = cluster.job("a")
+    for _ in range(2):
+        earlier = cluster.claim(cluster.tick(job, "n2"))
+        cluster.tick(job, state=RunState.SKIPPED, reason=Reason.LOCK_HELD)
+        cluster.finish(earlier)
+    cluster.finish(cluster.claim(cluster.tick(job, "n2")))
     return cluster

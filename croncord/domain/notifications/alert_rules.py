@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, cast
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.lateness import with_success
@@ -43,6 +44,7 @@ def judge_run(
     others: Iterable[Run],
     at: datetime,
     owed: Owed | None,
+    level: int,
 ) -> AlertDecision:
     """Return the notifications for a finished run, and the job's alert state after it.
 
@@ -51,15 +53,19 @@ def judge_run(
     """
     alert_state = without_run(alert_state, run.id)
     if run.state is RunState.SUCCEEDED:
-        return _judge_success(run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed)
+        return _judge_success(
+            run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed, level=level
+        )
     scope = overlap_scope(job.spec.target, run.target) if owed is None else ""
     kind = alert_kind(run)
     if kind is None:  # it was skipped or killed
         if status(run).alert == "none":
             return AlertDecision((), alert_state)
         if alerts_once(gates_of(run), run.reason):  # such as a lock that skips every scheduled run
-            if scope in alert_state.skipping or not _is_persistent(run, job, others, at):
+            if not _is_persistent(run, job, others, at):
                 return AlertDecision((), alert_state)
+            if scope in alert_state.skipping:
+                return AlertDecision((), _with_further_skip(alert_state, scope, run, at, level))
             alert_state = msgspec.structs.replace(
                 alert_state, skipping=(*alert_state.skipping, scope)
             )
@@ -69,6 +75,29 @@ def judge_run(
     due = None if opens_failure else min(run.nominal_time, at)
     alert_state = with_alert(alert_state, scope, kind, due=due, wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), alert_state)
+
+
+def _with_further_skip(
+    alert_state: AlertState, scope: str, run: Run, at: datetime, level: int
+) -> AlertState:
+    """Move the open alert on to this scheduled run, so that `precedes_skips` compares with it."""
+    is_scheduled = gates_of(run).skip_alert == "persistent"
+    if not (is_scheduled and Rule.SKIPS_OUTLAST_EARLIER_RUNS.applies_at(level)):
+        return alert_state
+    due = min(run.nominal_time, at)
+    newest = {scope: max(due, alert_state.trouble_due.get(scope, due))}
+    return msgspec.structs.replace(alert_state, trouble_due=alert_state.trouble_due | newest)
+
+
+def precedes_skips(success: Run, alert_state: AlertState, at: datetime, level: int) -> bool:
+    """Whether the run is from before the last of the repeated skips that have an open alert.
+
+    The run that has waited for a lock succeeds, but those that were skipped meanwhile stay undone.
+    """
+    due = alert_state.trouble_due.get("")
+    if due is None or "" not in alert_state.skipping or may_be_for_the_past(success):
+        return False
+    return success.nominal_time < due <= at and Rule.SKIPS_OUTLAST_EARLIER_RUNS.applies_at(level)
 
 
 def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
@@ -206,6 +235,7 @@ def _judge_success(
     others: Iterable[Run],
     at: datetime,
     owed: Owed | None,
+    level: int,
 ) -> AlertDecision:
     """End the alerts that a success resolves, and choose its notifications."""
     scopes = cleared_scopes(job.spec, run.target) & alert_state.trouble.keys()
@@ -215,6 +245,8 @@ def _judge_success(
         for scope in scopes
         if _resolves(run, alert_state.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
+    if precedes_skips(run, alert_state, at, level):
+        resolved.discard("")
     resolves_alert = _has_alert(alert_state, resolved, wanted)
     alert_state = _without_resolved(alert_state, resolved, wanted, owed)
     # A backfill, or a run that had nothing to do, leaves the job as late as it was.

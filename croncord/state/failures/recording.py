@@ -21,7 +21,8 @@ from croncord.domain.jobs.failures import (
     with_failure,
 )
 from croncord.domain.model import AHEAD, Job
-from croncord.domain.notifications.alert_rules import is_reported_drop
+from croncord.domain.notifications.alert_rules import is_reported_drop, precedes_skips
+from croncord.domain.notifications.model import AlertState
 from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
@@ -255,9 +256,16 @@ def _covered(
     state: ClusterState, job: Job, run: Run, work: Work, at: datetime
 ) -> Iterator[OpenFailure]:
     """Yield the failures whose work a success has done, as Tuesday's plain run does Monday's."""
+    is_before_skips = precedes_skips(run, state.watches.get(job.id, AlertState()), at, state.level)
     for failure in _candidates(state, job, run, work):
+        if is_before_skips and failure.run.nominal_time > run.nominal_time and _is_drop(failure):
+            continue
         if stands_in(run, failure, job, at) or _replaces_lane(state, run, failure):
             yield failure
+
+
+def _is_drop(failure: OpenFailure) -> bool:
+    return status(failure.run).job == "dropped"
 
 
 def _without_still_owed(

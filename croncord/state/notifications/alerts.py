@@ -90,7 +90,9 @@ def notify_run_finished(
     nodes_with_own_alert = () if row.group else state.nodes
     current = without_removed_nodes(before, nodes_with_own_alert, wanted)
     others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
-    judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
+    judged = judge_run(
+        row, current, job, wanted=wanted, others=others, at=at, owed=owed, level=state.level
+    )
     if state.has(Rule.PROBLEM_REPORTS):
         judged = _as_problems_require(state, job, row, current, judged)
     store_alert_state(state, job.id, before, with_unreported(judged.alert_state, row, at))

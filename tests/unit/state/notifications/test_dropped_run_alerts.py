@@ -89,6 +89,10 @@ def test_overlapping_scheduled_runs_alert_once_when_the_active_run_is_an_hour_ol
     assert "a scheduled run of sync was skipped because another run of the job was still" in said
     assert "Further skips like this one are not reported" in said
     cluster.complete(job)
+    assert cluster.kinds() == ["missed"], "the skipped runs were due after this one"
+    cluster.run_until(at(3 * 3600 + 600))
+    cluster.claim_all()
+    cluster.complete(job)
     assert cluster.kinds() == ["missed", "recovery"]
 
 
@@ -166,3 +170,25 @@ def test_a_backfill_ends_the_alert_about_its_own_due_time():
     for state in ("failed", "succeeded"):
         cluster.record(job, state, trigger=Trigger.BACKFILL, due=LAST_WEEK)
     assert cluster.kinds() == ["failure", "recovery"]
+
+
+@pytest.mark.parametrize(
+    ("level", "kinds"), [(7, ["missed"]), (6, ["missed", "recovery"] * 3)], ids=["7", "6"]
+)
+def test_a_job_that_its_lock_limits_has_one_alert_until_it_keeps_its_schedule(level, kinds):
+    cluster = AlertCluster()
+    cluster.state.level = level
+    holder = cluster.add_job("backup", "@manual", locks=("db",))
+    job = cluster.add_job("sync", "* * * * *", locks=("db",))
+    for cycle in range(1, 4):
+        cluster.start(holder, key=str(cycle))
+        cluster.run_until(at(cycle * 180 + 10))
+        cluster.complete(holder)
+        cluster.complete(job)
+        assert (job.id in cluster.state.failures.counts) == (level == 7)
+    assert cluster.kinds() == kinds
+    cluster.run_until(at(600))
+    cluster.claim_all()
+    cluster.complete(job)
+    assert cluster.kinds()[-2:] == ["missed", "recovery"]
+    assert job.id not in cluster.state.failures.counts
