@@ -26,6 +26,8 @@ def plan_markdown(plan: Plan) -> str:
     """Render a plan in at most `BYTES_MAX` bytes. Errors and deletions come first."""
     changed = [item for kind in _ORDER for item in plan.items if item.change == kind]
     warnings = [f"{item.job}: {it}" for item in plan.items for it in item.warnings]
+    summaries = {it.job: it.schedule_summary for it in changed if it.schedule_summary}
+    notes = [*plan.notes, *(f"{job}: {text}" for job, it in summaries.items() for text in it.notes)]
     verdict = "can be applied" if plan.can_apply else "cannot be applied"
     errors = f" ({count(len(plan.errors), 'error')})" if plan.errors else ""
     text = f"### CronCord plan: {verdict}{errors}\n"
@@ -33,7 +35,7 @@ def plan_markdown(plan: Plan) -> str:
         text += f"\n{plan_text.summary(plan)}\n"
     for title, language, lines, size in (
         ("Errors", "text", list(_error_lines(plan.errors)), 20_000),
-        ("Notes", "text", plan.notes, 5000),
+        ("Notes", "text", notes, 5000),
         ("Jobs", "diff", [plan_text.heading(it) for it in changed], 20_000),
         ("Warnings", "text", warnings, 8000),
     ):
@@ -66,6 +68,8 @@ def _details(items: Sequence[PlannedChange], size: int) -> Iterator[str]:
 def _job_lines(item: PlannedChange) -> Iterator[str]:
     place = f" ({plan_text.place(item)})" if item.file else ""
     yield f"# {item.change} {item.job}{place}"
+    if item.schedule_summary:
+        yield f"# {item.schedule_summary.description}"
     yield from (f"# {it}" for it in plan_text.run_lines(item))
     for it in plan_text.field_changes(item):
         if item.change != "create":

@@ -7,7 +7,7 @@ import msgspec
 from croncord.domain.model import Label, Name, Seconds, Value
 from croncord.operations import Input, Json, Operation, View
 from croncord.operations.job_plans import BODY_BYTES_MAX, CHANGES_MAX, JOBS_MAX
-from croncord.operations.jobs import FieldChange, OverrideReason
+from croncord.operations.jobs import FieldChange, OverrideReason, ScheduleSummary
 
 _Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)]
 _Names = Annotated[tuple[Name, ...], msgspec.Meta(max_length=50)]
@@ -79,6 +79,8 @@ class EditedJob(View, frozen=True, kw_only=True):
     error: str | None
     status: int | None
     warnings: list[str]
+    schedule_summary: ScheduleSummary | None = None
+    """Null unless the schedule is new or changed."""
 
 
 class BulkEditReport(View, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ import msgspec
 
 from croncord.domain.model import Value
 from croncord.operations import Input, Json, Operation, Time, View
+from croncord.operations.jobs import ScheduleSummary
 
 MARKDOWN: Final = "text/markdown"
 STAYS_PAUSED: Final = "The job stays paused."
@@ -142,6 +143,8 @@ class PlannedChange(View, frozen=True, kw_only=True):
     runs: RunChanges | None
     """None if the runs stay the same or, as with `@after-end`, cannot be predicted."""
     warnings: list[str]
+    schedule_summary: ScheduleSummary | None = None
+    """Null unless the schedule is new or changed."""
 
 
 class Plan(View, frozen=True, kw_only=True):

@@ -244,6 +244,13 @@ class NextPing(View, frozen=True, kw_only=True):
     """The end of the grace time."""
 
 
+class ScheduleSummary(View, frozen=True, kw_only=True):
+    """A job's schedule in words, with notes on the parts that are easy to misread."""
+
+    description: str
+    notes: list[str]
+
+
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """A job's definition and status."""
 
@@ -268,6 +275,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     warnings: list[str] = msgspec.field(default_factory=list)
     """Only in the response to a save: why the script cannot work, which alerts are not sent, and which
     jobs are no longer autonomous. Omitted if there are none."""
+    schedule_summary: ScheduleSummary | None = None
+    """Only in the response to a save, from feature level 7 on. Omitted without a schedule."""
     pause_note: str = ""
     """Why the job is paused. Omitted without a note."""
     paused_until: Time | None = None
@@ -432,6 +441,8 @@ class CheckedChange(View, frozen=True, kw_only=True):
     error: str | None
     status: int | None
     warnings: list[str]
+    schedule_summary: ScheduleSummary | None = None
+    """Null unless the schedule is new or changed."""
 
 
 class ChangesReport(View, frozen=True, kw_only=True):
@@ -453,6 +464,8 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """The file and the node of the cron job or timer that it runs instead; empty for none."""
     conflict: str = ""
     """How that entry conflicts with the job; empty if it does not."""
+    schedule_summary: ScheduleSummary | None = None
+    """Null without a schedule."""
 
 
 class NotifyDefaultsQuery(ReadInput, frozen=True, kw_only=True):

@@ -10,7 +10,18 @@ from croncord.schedule.changes import clock_changes
 from croncord.schedule.compile import compile_schedule, is_spread, normalise
 from croncord.schedule.cron import LONGEST, CronTable, DayRule, cron_table
 from croncord.schedule.day_table import Base
-from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, WEEKDAY, Field, top
+from croncord.schedule.dialect import (
+    DAY,
+    FIELDS,
+    HOUR,
+    MINUTE,
+    MONTH,
+    SECOND,
+    WEEKDAY,
+    WEEKDAY_NAMES,
+    Field,
+    top,
+)
 from croncord.schedule.extended import Extended, cron_part, parse_extended
 from croncord.schedule.on_calendar import calendar_fields
 from croncord.schedule.rrule_syntax import parse_rrule
@@ -77,6 +88,7 @@ def _plain_notes(expr: str, text: str, hash_key: str) -> list[str]:
     notes = []
     if is_spread(expr):
         notes.append(_SPREAD if hash_key else _APPROXIMATE)
+    notes += _quartz_notes(expr.split()[: len(columns)])
     notes += _day_notes(table.rule, by_field)
     notes += [note for field, column in by_field.items() for note in _step_notes(field, column)]
     notes += _frequency_notes(table, by_field)
@@ -87,6 +99,20 @@ def _plain_notes(expr: str, text: str, hash_key: str) -> list[str]:
             f"weeks, write `{stepped[1]} every {stepped[2]} weeks from YYYY-MM-DD`."
         )
     return notes
+
+
+def _quartz_notes(typed: list[str]) -> Iterator[str]:
+    """`?` suggests an expression from Quartz, which gives the weekdays other numbers."""
+    if "?" not in typed:
+        return
+    # The number after `#` or `/` is no weekday.
+    if numbered := re.search(r"(?i)(?:^l?|[,-]l?)([1-7])(?!\d)", typed[-1]):
+        number = int(numbered[1])
+        here, quartz = WEEKDAY_NAMES[number % 7], WEEKDAY_NAMES[number - 1]
+        yield (
+            f"Weekday {number} is {here}. Quartz counts from Sunday = 1, so there it is {quartz}. "
+            f"If the expression is from Quartz, write names, such as {quartz[:3].upper()}."
+        )
 
 
 def _extended_notes(parsed: Extended) -> Iterator[str]:

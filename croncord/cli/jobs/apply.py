@@ -149,6 +149,7 @@ def _print_rows(
                 "error": "; ".join(messages.get(item.job, ())) or None,
                 "warnings": item.warnings,
             }
+            | ({"schedule_summary": item.schedule_summary} if item.schedule_summary else {})
             for item in items
         ]
     )

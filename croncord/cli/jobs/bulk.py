@@ -9,7 +9,7 @@ from typing import Literal
 
 from croncord.cli import format as fmt
 from croncord.cli.jobs.batch_save import BatchSave
-from croncord.cli.jobs.checks import Verdict, note_warnings
+from croncord.cli.jobs.checks import Verdict, note_schedules, note_warnings
 from croncord.cli.jobs.selection import Job, add_selection
 from croncord.cli.output import Column, ask, can_ask, note, print_json, print_table, state_colour
 from croncord.errors import CronCordError, Forbidden
@@ -50,7 +50,8 @@ def is_bulk(args: argparse.Namespace) -> bool:
 
 
 def take_verdicts(items: Sequence[Item], verdicts: Mapping[str, Verdict]) -> None:
-    """Reject the items that the node would reject, and print its warnings."""
+    """Reject the items that the node would reject, and print its remarks."""
+    note_schedules({name: it.schedule_summary for name, it in verdicts.items()})
     for item in items:
         verdict = verdicts.get(item.name, Verdict())
         note_warnings(verdict.warnings, item.name)

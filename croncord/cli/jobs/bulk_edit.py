@@ -100,7 +100,7 @@ class _Edit:
                 note(f"note: {not_atomic(cause)}")
             return False
         verdicts = {
-            item.name: Verdict(it.error or "", it.status, it.warnings)
+            item.name: Verdict(it.error or "", it.status, it.warnings, it.schedule_summary)
             for item, it in zip(self._items, report.items, strict=True)
         }
         take_verdicts(self._items, verdicts)

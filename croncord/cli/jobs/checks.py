@@ -1,6 +1,6 @@
 """Server-side validation of jobs: warnings, and errors that saving would cause."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -11,7 +11,7 @@ from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.container_rules import with_placeholder_script
-from croncord.domain.model import JobSpec
+from croncord.domain.model import JobSpec, join_names
 from croncord.errors import CronCordError, NotFound, TooLarge
 from croncord.operations import Json
 from croncord.operations import jobs as ops
@@ -27,6 +27,7 @@ class Verdict(NamedTuple):
     status: int | None = None
     """The HTTP status with which the change would be rejected."""
     warnings: Sequence[str] = ()
+    schedule_summary: ops.ScheduleSummary | None = None
 
 
 async def check_changes(
@@ -54,7 +55,8 @@ async def check_changes(
     if not report.complete:
         note("note: permissions, secrets and channels were not checked: you cannot edit jobs")
     return {
-        item.job: Verdict(item.error or "", item.status, item.warnings) for item in report.items
+        item.job: Verdict(item.error or "", item.status, item.warnings, item.schedule_summary)
+        for item in report.items
     }
 
 
@@ -102,3 +104,15 @@ def note_warnings(warnings: Iterable[str], job: str = "") -> None:
     about = f"{fmt.cell(job)}: " if job else ""
     for warning in warnings:
         note(f"{paint('warning:', 'yellow')} {about}{fmt.printable(warning)}")
+
+
+def note_schedules(by_job: Mapping[str, ops.ScheduleSummary | None]) -> None:
+    """Print each description and note once, with its jobs. A single job needs no name: pass ""."""
+    lines: dict[tuple[str, str], list[str]] = {}
+    for job, summary in by_job.items():
+        if summary is not None:
+            lines.setdefault(("schedule", summary.description), []).append(job)
+            for text in summary.notes:
+                lines.setdefault(("note", text), []).append(job)
+    for (kind, text), jobs in lines.items():
+        note(fmt.printable(": ".join(filter(None, (kind, join_names(jobs), text)))))

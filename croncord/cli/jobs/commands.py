@@ -10,7 +10,13 @@ import msgspec
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs import tags
-from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, remarks_of
+from croncord.cli.jobs.checks import (
+    get_job,
+    note_schedules,
+    note_warnings,
+    print_with_warnings,
+    remarks_of,
+)
 from croncord.cli.jobs.managed import source_cell, source_facts
 from croncord.cli.jobs.printing import print_diff
 from croncord.cli.output import (
@@ -224,6 +230,7 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         if job.managed_by and job.managed_by.diff:
             echo("\nDifferences between the repository (-) and the cluster (+):")
             print_diff(job.managed_by.diff)
+        note_schedules({"": remarks.schedule_summary})
         note_warnings(remarks.warnings)
 
 

@@ -22,7 +22,7 @@ from croncord.cli.jobs.changes import (
 from croncord.cli.jobs.checks import get_job
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
-from croncord.cli.jobs.printing import print_saved
+from croncord.cli.jobs.printing import has_other_timing, print_saved
 from croncord.cli.node_url import require_node_url
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
@@ -138,7 +138,7 @@ async def create_job(client: Transport, args: argparse.Namespace) -> None:
     url = await _create_ping_url(client, job.value) if job.value.heartbeat else ""
     if url:
         job = Reply({**job.json, "ping_url": url}, ops.JobAnswer)
-    await print_saved(client, job, "Created", as_json=args.json)
+    await print_saved(client, job, "Created", as_json=args.json, has_new_schedule=True)
     if url and not args.json:
         echo(f"Its ping URL will not be shown again:\n  {url}")
         echo("On the host that runs the job, report each exit code:")
@@ -191,7 +191,11 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         return 0
     is_saved = changed.value.version != job.value.version
     await print_saved(
-        client, changed, "Updated" if is_saved else "No changes to", as_json=args.json
+        client,
+        changed,
+        "Updated" if is_saved else "No changes to",
+        as_json=args.json,
+        has_new_schedule=has_other_timing(job, changed),
     )
     if is_saved and not args.json:
         lines = list(describe_changes(job.json, changed.json, inherited))

@@ -5,7 +5,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from croncord.cli.jobs.checks import check_changes, get_job
+from croncord.cli.jobs.checks import Verdict, check_changes, get_job
 from croncord.cli.jobs.selection import listed_jobs
 from croncord.client.http import Transport
 from croncord.errors import Invalid
@@ -30,8 +30,7 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         if change.name in verdicts and ops.pause_warnings(verdicts[change.name].warnings):
             changes[index] = _still_paused(change)
     items = [as_item(it) if request.brief else await with_script_diff(client, it) for it in changes]
-    for item in items:
-        item.warnings.extend(verdicts[item.job].warnings if item.job in verdicts else ())
+    items = [_with_verdict(it, verdicts.get(it.job, Verdict())) for it in items]
     errors = [
         ops.PlanError.of(
             ops.Location(),
@@ -45,6 +44,10 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         if it.error
     ]
     return ops.Plan(can_apply=not errors, applied=False, items=items, errors=errors, notes=[])
+
+
+def _with_verdict(item: ops.PlannedChange, verdict: Verdict) -> ops.PlannedChange:
+    return replace(item, warnings=[*verdict.warnings], schedule_summary=verdict.schedule_summary)
 
 
 def _still_paused(change: JobChange) -> JobChange:
@@ -80,6 +83,7 @@ def as_item(change: JobChange) -> ops.PlannedChange:
         script_diff="",
         runs=None,
         warnings=[],
+        schedule_summary=None,
     )
 
 

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Iterable
 
-from croncord.cli.jobs.checks import note_warnings
+from croncord.cli.jobs.checks import note_schedules, note_warnings
 from croncord.cli.output import echo, note, paint
 from croncord.jobfiles import plan_text
 from croncord.operations.job_plans import Plan, PlanError, PlannedChange
@@ -22,12 +22,13 @@ def print_plan(plan: Plan, *, brief: bool = False) -> None:
         print_item(item, brief=brief)
     if plan.items or not plan.errors:
         echo(plan_text.summary(plan))
+    sys.stdout.flush()
+    note_schedules({it.job: it.schedule_summary for it in plan.items})
     note_remarks(plan)
 
 
 def note_remarks(plan: Plan) -> None:
     """Print the warnings, notes and errors."""
-    sys.stdout.flush()
     for item in plan.items:
         note_warnings(item.warnings, item.job)
     for text in plan.notes:

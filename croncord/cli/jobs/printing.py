@@ -4,21 +4,30 @@ import shlex
 from datetime import UTC, datetime
 
 from croncord.cli import format as fmt
-from croncord.cli.jobs.checks import note_warnings, print_with_warnings, warnings_of
+from croncord.cli.jobs.checks import note_schedules, note_warnings, print_with_warnings, remarks_of
 from croncord.cli.output import echo
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
+from croncord.domain.model import TIMING_FIELDS
 from croncord.operations import jobs as ops
 from croncord.operations.job_plans import RUNS_TWICE
 from croncord.text.schedule_syntax import after_end_seconds
 
 
 async def print_saved(
-    client: Transport, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
+    client: Transport,
+    reply: Reply[ops.JobAnswer],
+    done: str,
+    *,
+    as_json: bool,
+    has_new_schedule: bool = False,
 ) -> None:
     """Print that a job was saved, when it runs next, and its warnings."""
     job = reply.value
-    warnings = await warnings_of(client, job.id)
+    remarks = await remarks_of(client, job.id)
+    warnings = remarks.warnings
+    if has_new_schedule and not as_json:
+        note_schedules({"": remarks.schedule_summary})
     note_warnings(warnings)
     if as_json:
         print_with_warnings(reply, warnings)
@@ -27,6 +36,10 @@ async def print_saved(
     if job.unconfirmed_nodes and any(it.endswith(ops.STOP_THE_SERVICE) for it in warnings):
         outlook = "The change takes effect on a node when that node receives it."
     echo(f"{done} {fmt.cell(job.name)}. {outlook}")
+
+
+def has_other_timing(before: Reply[ops.JobAnswer], after: Reply[ops.JobAnswer]) -> bool:
+    return any(before.json.get(name) != after.json.get(name) for name in TIMING_FIELDS)
 
 
 def _outlook(job: ops.JobAnswer, warnings: list[str]) -> str:

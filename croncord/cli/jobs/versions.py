@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.changes import describe_changes
 from croncord.cli.jobs.checks import get_job
-from croncord.cli.jobs.printing import print_diff, print_saved
+from croncord.cli.jobs.printing import has_other_timing, print_diff, print_saved
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Transport
@@ -81,7 +81,9 @@ async def restore_version(client: Transport, args: argparse.Namespace, version: 
     )
     is_saved = job.value.version != before.value.version
     done = f"Restored version {version} of" if is_saved else "No changes to"
-    await print_saved(client, job, done, as_json=args.json)
+    await print_saved(
+        client, job, done, as_json=args.json, has_new_schedule=has_other_timing(before, job)
+    )
     if not args.json:
         for line in describe_changes(before.json, job.json):
             echo(f"  {line}")

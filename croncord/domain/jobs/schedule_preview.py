@@ -3,6 +3,8 @@
 from datetime import datetime
 from typing import TypedDict
 
+from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.runs.explanation import when
 from croncord.schedule import (
     MONDAY_TO_FRIDAY,
     BusinessCalendar,
@@ -63,3 +65,20 @@ def preview(
         notes=reading_notes(expr, hash_key)
         + clock_change_notes(expr, tz, after, dst, hash_key=hash_key, business=business),
     )
+
+
+def schedule_notes(timetable: Timetable, now: datetime) -> list[str]:
+    """Return the notes about all expressions of a job, and about its end."""
+    spec, key = timetable.job.spec, timetable.job.id
+    notes = []
+    for expr in spec.schedule:
+        notes += reading_notes(expr, key)
+        notes += clock_change_notes(
+            expr, spec.timezone, now, spec.dst, hash_key=key, business=timetable.business
+        )
+    if spec.end_at is not None and spec.end_at > now and timetable.has(spec.end_at):
+        notes.append(
+            f"There is no run at {when(spec.end_at)}, because end_at itself is excluded. "
+            "To include that run, set a later end."
+        )
+    return list(dict.fromkeys(notes))

@@ -71,6 +71,7 @@ READ_ONLY = frozenset(
         "placement",
         "managed_by",
         "warnings",
+        "schedule_summary",
         "pause_note",
         "paused_until",
         "mute",

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.container_rules import has_image, with_placeholder_script
 from croncord.domain.jobs.parameters import preset_values
-from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.errors import (
     Conflict,
@@ -17,12 +16,12 @@ from croncord.errors import (
     Invalid,
     JobManaged,
     NotFound,
+    ScheduleError,
 )
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.operations.jobs import ChangesReport, CheckedChange, JobChanges
 from croncord.protocol.vitals import NodeReport
-from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.adoption_status import adoption_as_seen
 from croncord.service.alert_routing import event_warnings, inherited_as_seen
@@ -40,7 +39,7 @@ from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.script_check import script_facts, variable_warnings
-from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.jobs.warnings import JobWarnings, schedule_summary
 from croncord.service.lookup import find_job, new_value_errors, normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
 from croncord.service.script_checker import Script, ScriptChecker, ScriptWarnings
@@ -80,7 +79,12 @@ class JobCheck:
             f"{adoption.entry.file} on {adoption.node}" if adoption and adoption.is_owned else ""
         )
         conflict = adoption.alert if adoption and adoption.has_conflict else ""
-        return ops.JobWarningList(warnings=found, adopted_from=origin, conflict=conflict)
+        return ops.JobWarningList(
+            warnings=found,
+            adopted_from=origin,
+            conflict=conflict,
+            schedule_summary=self._summary(job),
+        )
 
     @implements(ops.GET_NOTIFY_DEFAULTS)
     async def notify_defaults(
@@ -107,6 +111,18 @@ class JobCheck:
         found = await ScriptWarnings(self._scripts, caller.name).of(saved.spec)
         found += event_warnings(state, caller, saved.spec, saved)
         return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
+
+    def saved_schedule(self, job: ops.JobAnswer) -> ops.ScheduleSummary | None:
+        """Describe the schedule of a job that was just saved."""
+        saved = self._state_client.state.job_version(job.id, job.version)
+        return self._summary(saved) if saved else None
+
+    def _summary(self, job: Job) -> ops.ScheduleSummary | None:
+        state, now = self._state_client.state, self._state_client.now()
+        try:
+            return schedule_summary(job.spec, job, state, now)
+        except ScheduleError as error:  # such as a stored time zone that only other nodes know
+            return ops.ScheduleSummary(description="Unknown", notes=[error.message])
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
@@ -177,6 +193,8 @@ class JobCheck:
         warner = await self._warner(caller, (it.spec for it, _ in accepted.values()), draft.state)
         async for index, (decided, old) in paced(accepted.items()):
             items[index].warnings.extend([*decided.warnings, *await warner.of(decided.spec, old)])
+            summary = warner.changed_schedule(decided.spec, old)
+            items[index] = replace(items[index], schedule_summary=summary)
         return ChangesReport(complete=draft.is_complete, items=items)
 
     async def _warner(
@@ -274,23 +292,13 @@ class JobCheck:
             ticks = tick_changes(spec, old, state.calendars, now)
             times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
-            business = Timetable.if_saved(spec, old, state.calendars, now).business
-            notes = [
-                note
-                async for expr in paced(spec.schedule)
-                for note in (
-                    *reading_notes(expr, key),
-                    *clock_change_notes(
-                        expr, spec.timezone, now, spec.dst, hash_key=key, business=business
-                    ),
-                )
-            ]
+            summary = schedule_summary(spec, old, state, now)
             report = replace(
                 report,
                 ticks=ticks,
                 next=times,
                 description="; ".join(explain(expr, key) for expr in spec.schedule),
-                notes=list(dict.fromkeys(notes)),
+                notes=summary.notes if summary else [],
             )
         if "target" not in invalid_fields and not spec.heartbeat:
             where = placement(

@@ -17,16 +17,19 @@ from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.misread_values import misread_warnings
+from croncord.domain.jobs.schedule_preview import schedule_notes
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.unsafe_variables import accepts_code
-from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
+from croncord.domain.model import TIMING_FIELDS, Job, JobSpec, timing
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span, when
 from croncord.domain.runs.lifecycle import PAUSES, RunState
 from croncord.domain.runs.start_window import catch_up_host
 from croncord.operations.job_plans import RUNS_TWICE
+from croncord.operations.jobs import ScheduleSummary
 from croncord.protocol.vitals import NodeReport
+from croncord.schedule.explain import explain_all
 from croncord.scheduler.admission import Admission
 from croncord.service.alert_routing import event_warnings
 from croncord.service.auth.rbac import Caller
@@ -118,6 +121,11 @@ class JobWarnings:
         if "secrets" not in invalid_fields:
             found += self._secrets(spec, old)
         return found
+
+    def changed_schedule(self, spec: JobSpec, old: Job | None) -> ScheduleSummary | None:
+        """Return `schedule_summary` only for a new or changed schedule."""
+        is_same = old is not None and timing(old.spec) == timing(spec)
+        return None if is_same else schedule_summary(spec, old, self._state, self._now)
 
     def _missing_calendars(self, spec: JobSpec) -> list[str]:
         missing = (name for name in spec.calendar_names if name not in self._state.calendars)
@@ -348,6 +356,17 @@ def _unused_catch_up(spec: JobSpec) -> list[str]:
         "without every_node, for_each, rollout, wait_for or @after-end."
     )
     return [text]
+
+
+def schedule_summary(
+    spec: JobSpec, old: Job | None, state: ClusterState, now: datetime
+) -> ScheduleSummary | None:
+    """Describe the schedule after saving `spec` over `old`; None if there is none."""
+    if spec.schedule == _MANUAL:
+        return None
+    timetable = Timetable.if_saved(spec, old, state.calendars, now).with_external_runs()
+    description = explain_all(spec.schedule, timetable.job.id)
+    return ScheduleSummary(description=description, notes=schedule_notes(timetable, now))
 
 
 def _unused_backoff(spec: JobSpec) -> Iterator[str]:

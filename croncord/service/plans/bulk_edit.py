@@ -221,7 +221,8 @@ def _result(step: Step, item: PlannedChange | None) -> ops.EditedJob:
         error = "; ".join(map(_error_text, step.errors))
         return replace(result, result="rejected", error=error, status=step.errors[0].status)
     assert item is not None
-    return replace(result, diff=[FieldChange.of(it, lines=None) for it in item.differences])
+    diff = [FieldChange.of(it, lines=None) for it in item.differences]
+    return replace(result, diff=diff, schedule_summary=item.schedule_summary)
 
 
 def _error_text(error: PlanError) -> str:

@@ -8,6 +8,7 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import Preview
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import NotFound, VersionChanged
@@ -28,6 +29,7 @@ from croncord.web.forms import MULTIPART
 
 _CLI_BEFORE_0_4: Final = re.compile(r"croncord/0\.[123]\.")
 _CLI_BEFORE_0_6: Final = re.compile(r"croncord/0\.[1-5]\.")
+_CLI_BEFORE_0_7: Final = re.compile(r"croncord/0\.[1-6]\.")
 
 
 @handles(ops.LIST_JOBS)
@@ -57,10 +59,16 @@ def _is_old_cli(call: Call[Any], versions: re.Pattern[str] = _CLI_BEFORE_0_4) ->
 
 
 async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
-    """Respond with a saved job and the warnings about its script, which an old CLI cannot read."""
+    """Respond with a saved job and the remarks about it, which an old CLI cannot read."""
     if not _is_old_cli(call):
         warnings = await call.services.jobs.checks.saved_warnings(call.caller, job)
         job = msgspec.structs.replace(job, warnings=warnings)
+    # A program may send the response back as a definition, to a member or through a CLI.
+    is_known = call.services.replica.state.has(Rule.SCHEDULE_SUMMARIES)
+    if is_known and not _is_old_cli(call, _CLI_BEFORE_0_7):
+        job = msgspec.structs.replace(
+            job, schedule_summary=call.services.jobs.checks.saved_schedule(job)
+        )
     return _job(call, job, status=status)
 
 

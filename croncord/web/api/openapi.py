@@ -77,6 +77,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     optional = (
         "managed_by",
         "warnings",
+        "schedule_summary",
         "pause_note",
         "paused_until",
         "mute",

@@ -181,3 +181,24 @@ UNEVEN = "{} in the {} field gives uneven intervals: counting restarts {}."
 )
 def test_what_is_easily_misread_is_said(expr, notes):
     assert reading_notes(expr) == notes
+
+
+@pytest.mark.parametrize(
+    ("expr", "here", "quartz"),
+    [
+        ("0 15 10 ? * 6L", "Saturday", "Friday"),
+        ("0 15 10 ? * 2-6", "Tuesday", "Monday"),
+        ("0 15 10 ? * 6#3", "Saturday", "Friday"),
+        ("15 10 ? * MON,7", "Sunday", "Saturday"),
+    ],
+)
+def test_a_numeric_weekday_beside_a_question_mark_has_the_quartz_note(expr, here, quartz):
+    (note,) = reading_notes(expr)
+    assert f"is {here}. Quartz counts from Sunday = 1, so there it is {quartz}." in note
+
+
+@pytest.mark.parametrize(
+    "expr", ["0 15 10 * * 6L", "0 15 10 ? * FRI#3", "0 15 10 ? * */2", "0 15 10 5 * ?", "0 9 ? * 0"]
+)
+def test_other_weekdays_have_no_quartz_note(expr):
+    assert not any("Quartz" in it for it in reading_notes(expr))

@@ -1,6 +1,7 @@
 """The job editor: one form with a live preview. Errors never discard the input."""
 
 from collections.abc import Sequence
+from textwrap import shorten
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -10,7 +11,7 @@ from msgspec import to_builtins
 from croncord.domain.calendars import business_calendar, closed_by
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
-from croncord.domain.model import SCRIPT_BYTES_MAX, BusinessDays, Job, JobSpec
+from croncord.domain.model import SCRIPT_BYTES_MAX, TIMING_FIELDS, BusinessDays, Job, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
     Conflict,
@@ -82,6 +83,7 @@ PREVIEW_TIMES = 3
 BUSY_MINUTE_RUNS = 30
 """Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
+_SCHEDULE_CHARACTERS_MAX = 900
 _HOURLY = "0 * * * *"
 _NEW = spec_json(JobSpec(name="", script=NEW_SCRIPT, schedule=(_HOURLY,)))
 _PRESET_DROPPED = (
@@ -198,6 +200,7 @@ class JobEditor:
                 job = await self._frame.services.jobs.create(caller, fields)
         except CronCordError as error:
             return await self._show_error(request, typed, error)
+        typed.notes += self._schedule_notes(job)
         if job.heartbeat and caller.may_job("run", job.tags):
             # The browser posts the form there again, which creates the ping URL and shows it once.
             response = see_other(f"{job_path(job.name, job.id)}/addresses", " ".join(typed.notes))
@@ -237,8 +240,18 @@ class JobEditor:
             )
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
+        if any(getattr(job, name) != getattr(current, name) for name in TIMING_FIELDS):
+            typed.notes += self._schedule_notes(job)
         note = "Nothing was changed." if job.version == current.version else _saved(job, typed)
         return see_other(job_path(job.name, job.id), note)
+
+    def _schedule_notes(self, job: JobAnswer) -> list[str]:
+        """Describe a saved schedule, as briefly as the cookie of a flash message requires."""
+        summary = self._frame.services.jobs.checks.saved_schedule(job)
+        if summary is None:
+            return []
+        text = " ".join((f"Schedule: {summary.description}.", *summary.notes))
+        return [shorten(text, _SCHEDULE_CHARACTERS_MAX, placeholder=" …")]
 
     async def review(self, request: web.Request) -> web.Response:
         """Show what saving would change. The page carries the form input along."""

@@ -25,6 +25,13 @@ async def test_no_single_click_in_a_list_starts_a_job(page_client, path):
     assert "Run now…" in page or "Rerun backup?" in page
 
 
+async def test_saving_a_schedule_describes_it_with_its_notes(page_client):
+    await page_client.sign_in("operator")
+    await page_client.post("/jobs/new", name="a", schedule="0 15 10 ? * 6L", script="echo")
+    said = "Schedule: At 10:15 on the last Saturday of the month. Weekday 6 is Saturday. Quartz"
+    assert said in await page_client.text("/jobs/a")
+
+
 async def test_a_job_is_created_started_paused_resumed_killed_and_deleted_without_scripts(
     page_client,
 ):
