@@ -324,8 +324,8 @@ FIELDS: Final = (
         "No runs are scheduled before this time, such as 2027-01-01 or 2027-01-01 09:00 in the job's time zone.",
     ),
     JobField(
-        "end_at", "Ends at", "--end-at", "TIME", "schedule no runs after this date or time",
-        "No runs are scheduled after this time. A date such as 2027-01-31 includes that whole day.",
+        "end_at", "Ends at", "--end-at", "TIME", "schedule no runs at or after this time; a date includes that whole day",
+        "No runs are scheduled at or after this time. A date such as 2027-01-31 includes that whole day.",
     ),
     JobField(
         "paused", "Paused", "--paused", "", "skip scheduled runs until the job is resumed",
