@@ -8,7 +8,7 @@ confirmed arrives twice, with the same ID.
 import asyncio
 import logging
 from collections.abc import Callable
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import cache
 from itertools import islice
 
@@ -48,12 +48,15 @@ def alarms(
     term: int,
     by: str,
     is_new_leader: bool = False,
+    elected_at: datetime | None = None,
 ) -> RaiseAlarms | None:
     """Return the command that raises the due alerts (at most `BATCH` per kind), or None."""
 
     @cache
     def must_wait(job_id: str) -> bool:
-        """Whether nodes may be about to report what they did without the cluster."""
+        """Whether nodes may be about to report what happened without the cluster."""
+        if elected_at is not None and _may_have_ended(state, job_id, elected_at, now):
+            return True
         is_delegated = bool(state.delegations.of_job(job_id))
         return (is_new_leader and is_delegated) or is_arriving(state, job_id, now)
 
@@ -76,6 +79,15 @@ def alarms(
         missed_deadlines=tuple(found.missed[:BATCH]),
         ends_delay_alert=ends_delay_alert,
         reported=reported,
+    )
+
+
+def _may_have_ended(state: ClusterState, job_id: str, elected_at: datetime, now: datetime) -> bool:
+    """Whether a run only seems to be running: after a crash, its node has yet to report the loss."""
+    if abs(now - elected_at) >= RESULTS_WITHIN:
+        return False
+    return state.has_run(
+        job_id, lambda it: it.claimed_at is not None and it.claimed_at < elected_at
     )
 
 
@@ -112,6 +124,8 @@ log = logging.getLogger(__name__)
 
 ALARM_SECONDS = 5.0
 RETRY_SECONDS = 1.0
+RESULTS_WITHIN = timedelta(seconds=10)
+"""How long a new leader waits for the results of runs that ended before its election."""
 
 
 class Notifier:
@@ -127,6 +141,7 @@ class Notifier:
         self._known = 0
         self._next_check_at = 0.0
         self._reports_due_at = 0.0
+        self._elected_at: datetime | None = None
         self._expectations = Expectations()
         self._missed_pings = MissedPings()
         self._deadlines = Deadlines()
@@ -169,7 +184,7 @@ class Notifier:
         if self._term != status.term:
             await self._forget()
             await self._replica.barrier()
-            self._term = status.term
+            self._term, self._elected_at = status.term, self._clock.now()
             self._reports_due_at = self._clock.monotonic() + REPORT_WITHIN.total_seconds()
         if self._clock.monotonic() >= self._next_check_at:
             await self._raise_alarms()
@@ -188,6 +203,7 @@ class Notifier:
             term=self._term,
             by=self._by,
             is_new_leader=self._clock.monotonic() < self._reports_due_at,
+            elected_at=self._elected_at,
         )
         if self._deadlines.next_at is not None:
             seconds = max(RETRY_SECONDS, (self._deadlines.next_at - now).total_seconds())

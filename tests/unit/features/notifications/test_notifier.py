@@ -257,6 +257,21 @@ async def test_silence_and_long_runs_are_noticed_by_the_leader(harness):
     assert harness.sink.kinds()[2:] == ["recovery", "recovery"]
 
 
+@pytest.mark.parametrize(("has_crashed", "kinds"), [(True, ["lost"]), (False, ["too_long"])])
+async def test_a_new_leader_waits_for_a_result_before_it_reports_a_long_run(
+    harness, has_crashed, kinds
+):
+    await harness.job("slow", notify=Notify(too_long_seconds=30))
+    run = await harness.starts("slow")
+    await harness.passes(600, step=600)
+    harness.join("n1", leads=True)
+    await harness.passes(3)
+    if has_crashed:
+        await harness.ends(run, "lost")
+    await harness.passes(13)
+    assert harness.sink.kinds() == kinds
+
+
 async def test_a_channel_test_does_not_wait_for_the_next_retry(harness):
     async def send_test(key):
         await harness.do(SendTest(at=harness.clock.now(), by="ada", delivery_id=key, channel="ops"))
