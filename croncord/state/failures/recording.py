@@ -258,14 +258,18 @@ def _covered(
     """Yield the failures whose work a success has done, as Tuesday's plain run does Monday's."""
     is_before_skips = precedes_skips(run, state.watches.get(job.id, AlertState()), at, state.level)
     for failure in _candidates(state, job, run, work):
-        if is_before_skips and failure.run.nominal_time > run.nominal_time and _is_drop(failure):
+        if is_before_skips and _awaits_later_run(failure, run):
             continue
         if stands_in(run, failure, job, at) or _replaces_lane(state, run, failure):
             yield failure
 
 
-def _is_drop(failure: OpenFailure) -> bool:
-    return status(failure.run).job == "dropped"
+def _awaits_later_run(failure: OpenFailure, success: Run) -> bool:
+    """Whether it is a skip after this success. If its work is a date, any run of that date does it."""
+    is_later_drop = (
+        status(failure.run).job == "dropped" and failure.run.nominal_time > success.nominal_time
+    )
+    return is_later_drop and failure.work.date is None
 
 
 def _without_still_owed(
