@@ -49,7 +49,9 @@ def test_shows_fields_scripts_runs_and_deletions_without_applying(plan, node):
         "- delete old",
     ):
         assert text in out
-    assert err == "Skipped (subdirectories need --recursive): team\n"
+    assert (
+        err == "Skipped (subdirectories need --recursive): team\nschedule: a: At 03:00 every day\n"
+    )
     assert plan("--recursive")[1].endswith("2 to create, 0 unchanged.\n")
 
 

@@ -18,6 +18,7 @@ async def test_creating_a_job_returns_its_url_and_version(api):
     assert answer.headers["Location"] == f"{JOBS}/night%20job"
     made = await answer.json()
     assert answer.headers["ETag"] == f'"1-{made["id"]}"'
+    assert made.pop("schedule_summary") == {"description": "At 02:30 every day", "notes": []}
     assert await api.get(answer.headers["Location"], role="viewer") == made
     assert await api.get(f"{JOBS}/{made['id']}") == made
 

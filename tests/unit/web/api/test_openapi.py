@@ -151,7 +151,7 @@ async def test_answers_have_exactly_the_fields_that_are_published(api, name):
     newer |= {"pause_note", "paused_until", "mute", "problems"}
     newer |= {"heartbeat", "ping_grace_seconds", "next_ping", "run_like"}
     newer |= {"autonomous", "unconfirmed_nodes", "unreported_runs", "fail_on_text", "warn_on_text"}
-    unset = newer | {"warnings"} if name == "JobAnswer" else set()
+    unset = newer | {"warnings", "schedule_summary"} if name == "JobAnswer" else set()
     assert set(fields) == set(schema["properties"]) - unset
     assert unset.isdisjoint(schema["required"])
 
