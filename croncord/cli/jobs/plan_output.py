@@ -22,13 +22,13 @@ def print_plan(plan: Plan, *, brief: bool = False) -> None:
         print_item(item, brief=brief)
     if plan.items or not plan.errors:
         echo(plan_text.summary(plan))
-    sys.stdout.flush()
-    note_schedules({it.job: it.schedule_summary for it in plan.items})
     note_remarks(plan)
 
 
 def note_remarks(plan: Plan) -> None:
-    """Print the warnings, notes and errors."""
+    """Print the new and changed schedules, and the warnings, notes and errors."""
+    sys.stdout.flush()
+    note_schedules({it.job: it.schedule_summary for it in plan.items})
     for item in plan.items:
         note_warnings(item.warnings, item.job)
     for text in plan.notes:
