@@ -19,6 +19,7 @@ _NO_WORK: Final = re.compile(
     r"|z?cat|tac|head|tail|sort|uniq|shuf|cut|tr|wc|column|[gm]?awk|sed|diff|cmp)(?: .*)?"
     r"|find(?!.* -(?:delete|exec)).*"
 )
+_PASSES_MESSAGES: Final = ("tee", "logger", "systemd-cat", "ts", "mail", "mailx", "sendmail")
 _INPUT: Final = re.compile(r"z?cat .+")
 _SEARCH: Final = re.compile(r"(?:[bx]?z)?[ef]?grep")
 _CHECK_OPTION: Final = re.compile(r"-[a-zA-Z]*[qc][a-zA-Z]*|--(?:quiet|silent|count)")
@@ -162,7 +163,7 @@ def _hides_failure(rest: Sequence[Pipeline], use: Use, *, is_last_list: bool) ->
         return is_last_list and len(rest) > 1 and is_chain(rest, "&&")
     if pipeline.then == "||" and rest[1].commands[0].text in ("true", ":"):
         return last.program in GREPS  # there, it is meant only for grep's empty result
-    return use.is_checked or _overwrites_file(last)
+    return use.is_checked or _overwrites_file(last) or _processes_data(last)
 
 
 def _pipes_within(command: Command, use: Use, *, exits_on_error: bool) -> Iterator[Pipe]:
@@ -212,6 +213,12 @@ def is_check(command: Command) -> bool:
         return True
     is_discarded = any(it == "/dev/null" and to[0] != "2" for to, it in command.redirections)
     return is_discarded and not any(map(_INVERTS.fullmatch, command.words))
+
+
+def _processes_data(command: Command) -> bool:
+    """Whether it would take an incomplete input for the whole, as a backup program does."""
+    is_unknown = command.parts or "$" in command.program
+    return not is_unknown and _is_work(command) and command.program not in _PASSES_MESSAGES
 
 
 def _overwrites_file(command: Command) -> bool:
