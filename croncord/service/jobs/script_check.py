@@ -5,13 +5,15 @@ import sys
 from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
+from croncord.domain.jobs.field_table import LOG_TEXTS
 from croncord.domain.jobs.validation import has_cr_line_ends, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
 from croncord.protocol.script_syntax import Finding, Language
 from croncord.text.exit_status.pipes import HiddenFailure, hidden_failure
-from croncord.text.shell_lines import LAST_COMMAND, SHELLS, leading_lines
+from croncord.text.shell_lines import LAST_COMMAND, SHELLS, leading_lines, statements
+from croncord.text.shell_parser import parse
 
 _LANGUAGES: Final[dict[str, Language]] = {"bash": "bash", "sh": "sh", "dash": "sh"}
 _PYTHON: Final = re.compile(r"python(?:3(?:\.(\d{1,3}))?)?")
@@ -45,6 +47,8 @@ _URL_CALL_OF_0_5: Final = "status=$(curl --disable --silent --show-error --globo
 """That release replaced variables only in headers."""
 _QUOTED_URL_OR_BODY: Final = re.compile(r"^(?:url|body)=(?:\$?'[^']*'|\\')+", re.MULTILINE)
 _STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
+_STDOUT_TO_FILE: Final = re.compile(r"(?<![02-9>])>>? *(?!/dev/std|/proc/)[\w/~$.\"']")
+_MOVES_STDERR: Final = re.compile(r"2>|&>|\|&")
 _EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
 
@@ -245,6 +249,29 @@ def variable_warnings(spec: JobSpec) -> Iterator[str]:
             f"{ABOUT_VARIABLE}{name} contains {reference}, which is not expanded: the script gets "
             f"that text as it is. {step}, or set {name} in the script."
         )
+
+
+def log_text_warnings(spec: JobSpec) -> Iterator[str]:
+    """Warn if the log that the job's texts are searched in stays empty, as with many cron lines."""
+    names = [name for name in LOG_TEXTS if getattr(spec, name)]
+    if not names or _program(_interpreter(spec.script, in_container=False)) not in SHELLS:
+        return
+    if _redirects_all_output(spec.script):
+        yield (
+            f"The script redirects its output, so {' and '.join(names)} cannot find a text in it. "
+            "Remove the redirection, or end the command with `2>&1 | tee -a FILE` and use `set -o pipefail`."
+        )
+
+
+def _redirects_all_output(script: str) -> bool:
+    """Judge `exec` and the last command. Earlier ones are often tests that are silenced on purpose."""
+    lines = [text.replace("\n", " ") for _, text in statements(script)]
+    candidates = [it for it in lines if it.lstrip().startswith("exec ")]
+    for last in lines[-1:]:
+        pipelines = parse(last, is_bash=True)
+        candidates.append(last[pipelines[-1].start :] if pipelines else last)
+    # Not the parsed redirections: an import or an adoption can put the command in quotes.
+    return any(_STDOUT_TO_FILE.search(it) and _MOVES_STDERR.search(it) for it in candidates)
 
 
 def _defined_variables(spec: JobSpec) -> set[str]:

@@ -48,6 +48,7 @@ from croncord.service.jobs.matching_nodes import (
     requirements,
     without_hidden_secrets,
 )
+from croncord.service.jobs.script_check import log_text_warnings
 from croncord.service.jobs.wait_warnings import (
     DateWarnings,
     endless_wait_warnings,
@@ -155,6 +156,7 @@ class JobWarnings:
         yield from endless_wait_warnings(spec)
         yield from _unused_catch_up(spec)
         yield from _unused_backoff(spec)
+        yield from log_text_warnings(spec)
         yield from _unused_by_service(spec)
         yield from _lost_run_like(spec, old)
         if is_valid:

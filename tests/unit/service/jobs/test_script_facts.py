@@ -2,7 +2,9 @@
 
 import pytest
 
-from croncord.service.jobs.script_check import script_facts
+from croncord.domain.model import JobSpec
+from croncord.features.imports.crontab.command import script as imported_script
+from croncord.service.jobs.script_check import log_text_warnings, script_facts
 
 
 @pytest.mark.parametrize(
@@ -101,3 +103,42 @@ def test_a_backup_pipeline_that_hides_a_failure_is_found(text, lines):
 def test_pipefail_is_not_advised_for_sh(shebang, in_container, needs_bash):
     [(_, message)] = script_facts(shebang + "dump | gzip > a", in_container=in_container).findings
     assert ("`#!/bin/bash`" in message) == needs_bash
+
+
+@pytest.mark.parametrize(
+    ("text", "lines"),
+    [
+        ("dump | restic backup --stdin\necho done", [1]),
+        ("cd /srv; dump | gpg -o out.gpg -e; echo done", [1]),
+        ("work | tee -a log\nwork | logger\nwork | grep -v noise\necho done", []),
+    ],
+)
+def test_pipe_before_other_commands_is_found_if_it_passes_data_on(text, lines):
+    assert [line for line, _ in script_facts(text).findings] == lines
+
+
+MAGENTO = 'php bin/magento cron:run 2>&1 | grep -v "Ran jobs"'
+
+
+@pytest.mark.parametrize(
+    ("script", "is_hidden"),
+    [
+        ("work >> /var/log/work.log 2>&1", True),
+        ("cd /srv && work >/dev/null 2>&1", True),
+        ("work &> log", True),
+        ("exec >>log 2>&1\nwork", True),
+        (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/sh"), True),
+        (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/bash"), True),
+        (imported_script(MAGENTO, "", "/bin/sh"), False),
+        ("dump > /backup/db.sql", False),
+        ("work 2>>errors", False),
+        ("work 2>&1 | tee -a log", False),
+        ("command -v work >/dev/null 2>&1 && work", False),
+        ("exec > >(tee log) 2>&1\nwork", False),
+        ("#!/usr/bin/python3\nprint(2>1, a > b)", False),
+    ],
+)
+def test_log_texts_get_a_warning_if_the_output_never_reaches_the_log(script, is_hidden):
+    spec = JobSpec(name="a", script=script, fail_on_text=("Fatal",))
+    assert any(log_text_warnings(spec)) == is_hidden
+    assert not any(log_text_warnings(JobSpec(name="a", script=script)))
