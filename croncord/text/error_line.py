@@ -91,6 +91,7 @@ _SUMMARY: Final = re.compile(
     | returned\ \d+\ exit\ status
     | (?i: retrying | giving\ up\ after ) | previous\ error | not\ recoverable
     | compilation\ (?:aborted|errors) | \*\*\*\ \[ | ^rsync\ error:
+    | failed\ because\ the\ control\ process     # systemctl
     | Could\ not\ read\ from\ remote\ repository
     """,
     re.VERBOSE,

@@ -106,6 +106,14 @@ def test_the_services_own_lines_outrank_systemds(capsys, monkeypatch, entries, r
     assert choose_error(lines).endswith(error)
 
 
+def test_systemds_reason_for_a_refused_start_outranks_that_of_systemctl():
+    reason = "systemd: a.service: Start request repeated too quickly."
+    summary = (
+        "systemd: Job for a.service failed because the control process exited with error code."
+    )
+    assert choose_error([LogLine(it, is_stderr=True) for it in (reason, summary)]) == reason
+
+
 def test_dropped_lines_are_a_warning_unless_they_belong_to_an_earlier_run(capsys):
     dropped = {"MESSAGE_ID": "a596d6fe7bfa4994828e72309e95d61e"}
     take(dropped | {"N_DROPPED": "7"}, own("first"), dropped | {"N_DROPPED": "8"})
