@@ -115,6 +115,7 @@ FRESH_SEEDS = f"{SLOW} tests/simulation -k fresh_seeds"
 MANY_SEEDS = f"{SLOW} -k thousands_of_seeds tests/simulation"
 OTHER_SEEDS = f"{SLOW} tests/simulation -k 'not (fresh_seeds or thousands_of_seeds)'"
 PREVIOUS = f"tests/with_cgroup.sh {PYTHON} -m tests.previous_release"
+TIMER_FILES = ("discovery-timers", "adopted-services", "adopted-updates")
 SOAK = f"{PYTHON} -m tests.soak"
 
 STEPS = [
@@ -137,7 +138,7 @@ STEPS = [
         f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5 latest_package",
     ),
     *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "role-restore"}),
-    *server_steps("rollout", "adoption", "adopted-services", "discovery-timers", "migration"),
+    *server_steps("rollout", "adoption", "migration", *TIMER_FILES),
     *files_of("hosts"),
     Step("kubernetes/build", f"{PYTHON} -m tests.containers.build_images"),
     *files_of("kubernetes", {"lifecycle", "recovery"}),

@@ -1,9 +1,10 @@
 """A packaged node whose timers are adopted."""
 
+import json
 import shlex
 
 from tests.support.manual import blocks
-from tests.support.system.ssh_hosts import Shell, wait_for
+from tests.support.system.ssh_hosts import ENDED, Shell, wait_for
 
 UNITS = "/etc/systemd/system"
 
@@ -45,8 +46,14 @@ class Node(Shell):
         return run
 
     def finish(self, run):
-        log = self(f"timeout 300 croncord run logs --follow {run} 2>&1 || true").stdout
-        return self.json(f"run show {run}") | {"log": log}
+        """Return the ended run with its log. The node may restart meanwhile."""
+
+        def ended():
+            log = self(f"timeout 300 croncord run logs --follow {run} 2>&1 || true").stdout
+            shown = json.loads(self(f"croncord run show {run} --json || echo {{}}").stdout)
+            return shown.get("state") in ENDED and shown | {"log": log}
+
+        return wait_for(ended, 300, f"the end of run {run}")
 
     def run(self, job):
         return self.finish(self.json(f"job run {shlex.quote(job)}")["id"])
