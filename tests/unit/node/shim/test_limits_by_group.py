@@ -30,7 +30,8 @@ def groups_left(home) -> list[str]:
 
 
 async def test_a_run_has_a_group_of_its_own_that_is_gone_when_it_has_ended(grouped_bench):
-    key = await grouped_bench.launch("echo ready; sleep 600")
+    # No process starts after `ready`, so both lists below have the same ones.
+    key = await grouped_bench.launch("(echo ready; kill -STOP $BASHPID); true")
     await grouped_bench.logs.until_output(key, b"ready")
     (group,) = groups_left(grouped_bench.groups)
     assert key.run_id in group
