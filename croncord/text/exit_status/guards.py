@@ -44,7 +44,7 @@ _SETUP: Final = re.compile(
 )
 _SUBSTITUTION: Final = re.compile(r"(?:\$\((?!\()|`(?=\s*[\w./]))(?!date\b|shuf\b|hostname\b)")
 _WRAPPERS: Final = frozenset({"nice", "ionice", "timeout", "env", "nohup", "exec", "chronic"})
-_WRAPPER_ARGUMENT: Final = re.compile(r"-[-\w=.]+|[\d.]+[smhd]?|\w+=.*|(?:SIG)?(?:KILL|TERM|INT)")
+WRAPPER_ARGUMENT: Final = re.compile(r"-[-\w=.]+|[\d.]+[smhd]?|\w+=.*|(?:SIG)?(?:KILL|TERM|INT)")
 _GIVES_UP: Final = re.compile(r"-[sexoF]*[nw].*|--(?:nb|nonblock(?:ing)?|(?:wait|timeout)(?:=.*)?)")
 _NO_FILTER: Final = re.compile(r"-\w*[qc]\w*|--(?:quiet|silent|count)")
 _READS_STATUS: Final = re.compile(r"\$\{?(?:_\b|PIPESTATUS)")
@@ -277,7 +277,7 @@ def _lock_position(command: Command) -> int | None:
     if "flock" not in words or command.program not in (*_WRAPPERS, "flock"):
         return None
     index = words.index("flock")
-    if not all(it in _WRAPPERS or _WRAPPER_ARGUMENT.fullmatch(it) for it in words[:index]):
+    if not all(it in _WRAPPERS or WRAPPER_ARGUMENT.fullmatch(it) for it in words[:index]):
         return None
     options = [*takewhile(re.compile(r"-|[\d.]+\Z").match, words[index + 1 :])]
     has_own_code = any(re.match(r"-\w*E|--con", it) for it in options)

@@ -7,11 +7,13 @@ import re
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from itertools import dropwhile
 from typing import Final, NamedTuple
 
-from croncord.text.exit_status.guards import GREPS, QUERIES, is_chain, is_setup
+from croncord.text.exit_status.guards import QUERIES, WRAPPER_ARGUMENT, is_chain, is_setup
 from croncord.text.shell_lines import statements
-from croncord.text.shell_parser import Command, Pipeline, parse
+from croncord.text.shell_parser import Command, Pipeline, parse, program_name
 
 _NO_WORK: Final = re.compile(
     r"(?:printf|yes|true|:|seq|test|\[\[?|read|env|printenv|id|whoami|uname|uptime|free|top|who|w"
@@ -22,11 +24,13 @@ _NO_WORK: Final = re.compile(
 _PASSES_MESSAGES: Final = ("tee", "logger", "systemd-cat", "ts", "mail", "mailx", "sendmail")
 _INPUT: Final = re.compile(r"z?cat .+")
 _SEARCH: Final = re.compile(r"(?:[bx]?z)?[ef]?grep")
-_CHECK_OPTION: Final = re.compile(r"-[a-zA-Z]*[qc][a-zA-Z]*|--(?:quiet|silent|count)")
+_QUIET_OPTION: Final = re.compile(r"-[a-zA-Z]*q[a-zA-Z]*|--(?:quiet|silent)")
+_COUNT_OPTION: Final = re.compile(r"-[a-zA-Z]*c[a-zA-Z]*|--count")
+_KEEPS_STATUS: Final = ("stdbuf", "nice", "ionice", "env", "timeout", "nohup")
 _INVERTS: Final = re.compile(r"-[a-zA-Z]*v[a-zA-Z]*|--invert-match")
 _STOPS_READING: Final = re.compile(
     r"(?:head|read|cmp)(?: .*)?|dd .*\bcount=.*|sed .*(?<![a-zA-Z])q\b.*|[gm]?awk .*\bexit\b.*"
-    r"|[ef]?grep (?:.* )?(?:-[a-zA-Z]*[qmlL]|--(?:quiet|silent|max-count|files-with)).*"
+    r"|z?[ef]?grep (?:.* )?(?:-[a-zA-Z]*[qmlL]|--(?:quiet|silent|max-count|files-with)).*"
 )
 _RUNS_CODE: Final = re.compile(
     r"(?:^|[ /])(?:(?:ba|da)?sh|su|runuser|flock) (?:\S+ ){0,8}-\w*c ['\"]"
@@ -64,7 +68,7 @@ class Pipe(NamedTuple):
     def is_cut_short(self) -> bool:
         """Whether a reader such as `head` can close the pipe. Python then exits as after a crash."""
         readers = self.pipeline.commands[self.work + 1 :]
-        return any(_STOPS_READING.fullmatch(it.text) for it in readers)
+        return any(_STOPS_READING.fullmatch(_unwrapped(it).text) for it in readers)
 
     @property
     def is_worth_warning(self) -> bool:
@@ -106,7 +110,7 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
 
 
 def _cause(pipe: Pipe) -> str:
-    name = pipe.last.program.rpartition("/")[2][:_NAME_MAX]
+    name = _unwrapped(pipe.last).program.rpartition("/")[2][:_NAME_MAX]
     if is_check(pipe.last):
         return f"the run fails if `| {name}` finds nothing, and ignores the command before it"
     return f"if the command before `| {name}` fails, the run can still succeed"
@@ -124,7 +128,7 @@ def _advice(pipe: Pipe, *, has_pipefail: bool) -> str:
         advice = f"Put `{options};` before it"
     else:  # Debian 12's sh exits at `set -o pipefail`, and an image may have no bash
         advice = f"{_TO_FILE}, or use `#!/bin/bash` and `{options}`"
-    if any(it.program in GREPS for it in pipe.pipeline.commands):
+    if any(map(is_grep, pipe.pipeline.commands)):
         return f"{advice}. With pipefail, write grep as `{{ grep … || [ $? = 1 ]; }}`"
     return advice
 
@@ -162,7 +166,9 @@ def _hides_failure(rest: Sequence[Pipeline], use: Use, *, is_last_list: bool) ->
         # `work | grep -q OK` asks for grep's result, but `… | grep -q ERROR && alert` does not.
         return is_last_list and len(rest) > 1 and is_chain(rest, "&&")
     if pipeline.then == "||" and rest[1].commands[0].text in ("true", ":"):
-        return last.program in GREPS  # there, it is meant only for grep's empty result
+        return is_grep(last)  # there, it is meant only for grep's empty result
+    if is_last_list and any(map(_is_work, pipeline.commands[:-1])):  # as in `work | tee LOG; next`
+        return True
     return use.is_checked or _overwrites_file(last) or _processes_data(last)
 
 
@@ -205,14 +211,29 @@ def searches(command: Command) -> bool:
     return any(_SEARCH.fullmatch(it.rpartition("/")[2]) for it in command.words)
 
 
+def is_grep(command: Command) -> bool:
+    """Whether its exit status is that of a grep, as that of `stdbuf -oL grep` is."""
+    return bool(_SEARCH.fullmatch(_unwrapped(command).program))
+
+
+def _unwrapped(command: Command) -> Command:
+    words = command.words
+    while len(words) > 1 and program_name(words[0]) in _KEEPS_STATUS:
+        words = list(dropwhile(WRAPPER_ARGUMENT.fullmatch, words[1:]))
+    return replace(command, words=words or command.words)
+
+
 def is_check(command: Command) -> bool:
     """Whether it is a grep that is there for its exit status, and not to filter."""
-    if command.program not in GREPS:
+    if not is_grep(command):
         return False
-    if any(map(_CHECK_OPTION.fullmatch, command.words)):
+    words = _unwrapped(command).words
+    if any(map(_QUIET_OPTION.fullmatch, words)):
         return True
+    if any(map(_COUNT_OPTION.fullmatch, words)):
+        return not command.uses_files  # a count that is stored is the line's product
     is_discarded = any(it == "/dev/null" and to[0] != "2" for to, it in command.redirections)
-    return is_discarded and not any(map(_INVERTS.fullmatch, command.words))
+    return is_discarded and not any(map(_INVERTS.fullmatch, words))
 
 
 def _processes_data(command: Command) -> bool:

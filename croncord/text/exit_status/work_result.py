@@ -8,13 +8,14 @@ and Debian 12's sh lacks it.
 import re
 from typing import Final
 
-from croncord.text.exit_status.guards import GREPS, can_decline
+from croncord.text.exit_status.guards import can_decline
 from croncord.text.exit_status.pipes import (
     EXITS_ON_ERROR,
     Pipe,
     Use,
     bodies,
     hiding_pipes,
+    is_grep,
     searches,
 )
 from croncord.text.shell_parser import Command, inner_code, parse
@@ -22,7 +23,6 @@ from croncord.text.shell_parser import Command, inner_code, parse
 _SHELLS: Final = ("sh", "bash", "dash", "ash", "busybox")
 """In zsh, a redirection in a pipe means something else within parentheses."""
 _SIGPIPE: Final = 141
-_ANSWERS_WITH_1: Final = (*GREPS, "diff")
 _DEPENDS_ON_SHELL: Final = re.compile(r"PIPESTATUS|pipestatus|\$\{?_\b|\b(?:trap|pkill)\s")
 _DESCRIPTOR: Final = re.compile(r"\d(?=[<>])|(?<=[<>]&)\d|(?<=/fd/)\d")
 
@@ -36,7 +36,7 @@ def with_work_result(line: str, shell: str) -> str | None:
     use = Use(is_checked=True, is_result=True)
     pipes = [*hiding_pipes(parse(line, is_bash=is_bash), use, exits_on_error=stops)]
     if "pipefail" in line:  # only an empty result of grep is then still wrong
-        pipes = [it._replace(work=0) for it in pipes if it.last.program in GREPS]
+        pipes = [it._replace(work=0) for it in pipes if is_grep(it.last)]
     free = [it for it in "9876543" if it not in _DESCRIPTOR.findall(line)]
     if not pipes or len(free) < 2 or _DEPENDS_ON_SHELL.search(line):
         return None
@@ -55,10 +55,14 @@ def _is_safe(pipe: Pipe, *, exits_on_error: bool) -> bool:
         return False
     if exits_on_error and any(it.parts for it in commands):  # a tested block ignores `set -e`
         return False
-    if not all(it.has_redirections_last for it in commands if it.program in _ANSWERS_WITH_1):
+    if not all(it.has_redirections_last for it in commands if _answers_with_1(it)):
         return False
-    others = (it for it in commands[pipe.work : -1] if it.program not in _ANSWERS_WITH_1)
+    others = (it for it in commands[pipe.work :] if not _answers_with_1(it))
     return not any(map(_is_ambiguous, others))
+
+
+def _answers_with_1(command: Command) -> bool:
+    return command.program == "diff" or is_grep(command)
 
 
 def _is_ambiguous(command: Command) -> bool:
@@ -75,7 +79,7 @@ def _for_bash(line: str, pipe: Pipe) -> str:
     stages = [_bash_stage(line, it) for it in commands]
     checks = []
     for index in (len(commands) - 1, *range(pipe.work, len(commands) - 1)):
-        codes = [0, 1] if commands[index].program in _ANSWERS_WITH_1 else [0]
+        codes = [0, 1] if _answers_with_1(commands[index]) else [0]
         if commands[index] is not pipe.last:
             codes.append(_SIGPIPE)
         status = f"${{codes[{index}]}}"
@@ -86,7 +90,7 @@ def _for_bash(line: str, pipe: Pipe) -> str:
 
 
 def _bash_stage(line: str, command: Command) -> str:
-    if command.program not in _ANSWERS_WITH_1 or not command.uses_files:
+    if not _answers_with_1(command) or not command.uses_files:
         return line[command.start : command.end]
     # A log that cannot be opened would have the status 1 too.
     program, end = command.word_ends[0] - len(command.words[0]), command.word_ends[-1]
@@ -107,7 +111,7 @@ def _for_any_sh(line: str, pipe: Pipe, output: str, codes: str) -> str:
 
 
 def _sh_stage(line: str, command: Command) -> str:
-    if command.program not in _ANSWERS_WITH_1:
+    if not _answers_with_1(command):
         return line[command.start : command.end]
     # The redirections stay outside, because a log that cannot be opened is a failure.
     end = command.word_ends[-1]

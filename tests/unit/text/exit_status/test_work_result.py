@@ -29,6 +29,11 @@ RESULTS = {
     "./crash 2>&1 | grep -v noise >> log": 255,
     "./crash 2>&1 | grep -v noise": 255,
     "./one | grep -v noise": 1,
+    "./work 2>&1 | nice -n 5 /usr/bin/env A=1 grep -v noise >> log": 0,
+    "./crash 2>&1 | timeout 600 grep -v noise >> log": 255,
+    "./work | zgrep -v noise >> log": 0,
+    "./work | grep -c fatal > log": 0,
+    "./crash | grep -c fatal > log": 255,
     "./crash | tee log # it's a comment )": 255,
     "./crash|gzip -n>log;": 255,
     "./work | diff - /dev/null": 0,
@@ -69,6 +74,10 @@ work | gzip > a && ping
 work | gzip > a; work | logger
 work | logger || alert
 work | grep -v noise || true
+work | logger; next
+work 2>&1 | tee -a log; echo done >> log
+work | (grep -v noise)
+work | stdbuf -oL grep -m1 a
 work | head -5
 work | sed 5q | logger
 work | grep -m1 a
@@ -106,7 +115,7 @@ if work | grep -q OK; then next; fi
 ! work | next
 work | logger || true
 work | logger &
-work | logger; next
+work | nice grep -q OK
 set -o pipefail; work | gzip > a
 work | gzip > a; exit ${PIPESTATUS[0]}
 echo 'work | logger'
