@@ -48,6 +48,9 @@ _URL_CALL_OF_0_5: Final = "status=$(curl --disable --silent --show-error --globo
 _QUOTED_URL_OR_BODY: Final = re.compile(r"^(?:url|body)=(?:\$?'[^']*'|\\')+", re.MULTILINE)
 _STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
 _STDOUT_TO_FILE: Final = re.compile(r"(?<![02-9>])>>? *(?!/dev/std|/proc/)[\w/~$.\"']")
+_STDOUT_TO_LOG: Final = re.compile(
+    r"(?<![02-9])>> *(?!/dev/std|/proc/)[\w/~$.\"']|\|[&( {]*(?:/\S+/)?(?:logger|systemd-cat|mailx?|sendmail)\b"
+)
 _MOVES_STDERR: Final = re.compile(r"2>|&>|\|&")
 _EXPANDED_BY_SHELLS: Final = ("BASH_ENV", "ENV", "PS1", "PS4")
 
@@ -256,14 +259,14 @@ def log_text_warnings(spec: JobSpec) -> Iterator[str]:
     names = [name for name in LOG_TEXTS if getattr(spec, name)]
     if not names or _program(_interpreter(spec.script, in_container=False)) not in SHELLS:
         return
-    if _redirects_all_output(spec.script):
+    if _redirects_messages(spec.script):
         yield (
             f"The script redirects its output, so {' and '.join(names)} cannot find a text in it. "
             "Remove the redirection, or end the command with `2>&1 | tee -a FILE` and use `set -o pipefail`."
         )
 
 
-def _redirects_all_output(script: str) -> bool:
+def _redirects_messages(script: str) -> bool:
     """Judge `exec` and the last command. Earlier ones are often tests that are silenced on purpose."""
     lines = [text.replace("\n", " ") for _, text in statements(script)]
     candidates = [it for it in lines if it.lstrip().startswith("exec ")]
@@ -271,6 +274,9 @@ def _redirects_all_output(script: str) -> bool:
         pipelines = parse(last, is_bash=True)
         candidates.append(last[pipelines[-1].start :] if pipelines else last)
     # Not the parsed redirections: an import or an adoption can put the command in quotes.
+    if any(map(_STDOUT_TO_LOG.search, candidates)):
+        return True
+    # `dump > FILE` alone stores data, and its errors still reach the log.
     return any(_STDOUT_TO_FILE.search(it) and _MOVES_STDERR.search(it) for it in candidates)
 
 

@@ -126,6 +126,8 @@ MAGENTO = 'php bin/magento cron:run 2>&1 | grep -v "Ran jobs"'
         ("work >> /var/log/work.log 2>&1", True),
         ("cd /srv && work >/dev/null 2>&1", True),
         ("work &> log", True),
+        ("work >> log", True),
+        (imported_script("work 2>&1 | logger -t work", "", "/bin/sh"), True),
         ("exec >>log 2>&1\nwork", True),
         (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/sh"), True),
         (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/bash"), True),

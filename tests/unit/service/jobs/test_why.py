@@ -302,6 +302,7 @@ async def test_node_down_for_a_run_that_was_lost():
         (RunState.FAILED, Reason.LIMIT_MEMORY, "limits.memory_bytes"),
         (RunState.KILLED, Reason.LIMIT_LOG, "limits.log_bytes"),
         (RunState.FAILED, Reason.LIMIT_PROCESSES, "limits.processes"),
+        (RunState.FAILED, Reason.LOG_TEXT, "fail_on_text"),
         (RunState.LOST, Reason.RUNNER_KILLED, None),
         (RunState.FAILED, Reason.NODE_STOPPED, "shutdown_wait_seconds"),
         (RunState.TIMED_OUT, Reason.TIMEOUT, "timeout_seconds"),
