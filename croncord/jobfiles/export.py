@@ -6,6 +6,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.input_fields import has_implied_retry_cap
 from croncord.domain.jobs.validation import read_job_fields
 from croncord.domain.model import JobSpec, Parameter, WaitCondition
 from croncord.jobfiles import toml_writer
@@ -19,6 +20,8 @@ def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
     for name, default in (("parameters", Parameter(name="")), ("wait_for", WaitCondition())):
         if name in kept:
             kept[name] = [_without_defaults(it, write_fields(default)) for it in kept[name]]
+    if has_implied_retry_cap(kept):
+        del kept["retries"]["max_delay_seconds"]
     rest = {k: v for k, v in kept.items() if k not in {"schedule", "script"}}
     first = {"name": job["name"], "schedule": job["schedule"]}
     return first | rest | ({"script": job["script"]} if job["script"] else {})

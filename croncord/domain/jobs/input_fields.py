@@ -63,14 +63,24 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
     return plain
 
 
+def has_implied_retry_cap(fields: Mapping[str, Any]) -> bool:
+    """Whether a stored job's `retries.max_delay_seconds` is only the default, raised to the delay."""
+    retries = fields.get("retries", {})
+    cap: int = retries.get("max_delay_seconds", 0)
+    return cap > DEFAULT_RETRY_CAP and cap == retries.get("delay_seconds")
+
+
 def merge_job_patch(fields: Mapping[str, Any], patch: Mapping[str, Any]) -> dict[str, Any]:
     """Apply a JSON merge patch to a stored job. A raised retry cap keeps following the delay."""
-    old, change = fields.get("retries", {}), expand_short_forms(patch)
+    change = expand_short_forms(patch)
     merged: dict[str, Any] = merge_patch(fields, change)
-    has_followed = old.get("delay_seconds") == old.get("max_delay_seconds", 0) > DEFAULT_RETRY_CAP
     new = change.get("retries")
     given = new if isinstance(new, Mapping) else {}
-    if has_followed and "delay_seconds" in given and "max_delay_seconds" not in given:
+    if (
+        has_implied_retry_cap(fields)
+        and "delay_seconds" in given
+        and "max_delay_seconds" not in given
+    ):
         del merged["retries"]["max_delay_seconds"]
     return merged
 
@@ -85,7 +95,7 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
             entries = [entries]
         if isinstance(entries, list | tuple):
             full[name] = [parse(it) if isinstance(it, str) else it for it in entries]
-    full |= {name: [full[name]] for name in LOG_TEXTS if isinstance(full.get(name), str)}
+    full |= {name: [full[name]] for name in LOG_TEXTS if isinstance(full.get(name), str | int)}
     if isinstance(fan_out := full.get("for_each"), list | tuple):
         fan_out = {"items": fan_out}
     if isinstance(fan_out, Mapping) and isinstance(items := fan_out.get("items"), list | tuple):

@@ -20,6 +20,7 @@ from croncord.domain.jobs.field_text import (
     parse_share,
     split_items_note,
 )
+from croncord.domain.jobs.input_fields import has_implied_retry_cap
 from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, has_cr_line_ends, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
@@ -120,6 +121,8 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
         text = "" if value is None else str(value)
         values[name] = text.removesuffix(".0") if isinstance(value, float) else text
     values |= {name: size_text(int(values[name])) for name in SIZES if values[name]}
+    if has_implied_retry_cap(job):  # so that it follows a new delay
+        values["retries.max_delay_seconds"] = ""
     for name in TICKS:
         values[name] = "true" if value_of(job, name) else ""
     for name in (*LISTS, *CODES):

@@ -322,6 +322,14 @@ def test_the_retry_cap_follows_the_delay_unless_it_was_set(croncord, node, selec
     assert (status != 0, "--retry-max-delay" in out + err) == (True, True)
 
 
+def test_an_export_leaves_out_a_retry_cap_that_only_follows_the_delay(croncord, node, tmp_path):
+    croncord("job", "create", "a", "--command", "true", "--retry-delay", "2h")
+    file = tmp_path / "a.toml"
+    file.write_text(croncord("job", "export", "a")[1].replace("7200", "10800", 1))
+    assert croncord("job", "apply", "-f", str(file))[0] == 0
+    assert node.job("a").retries.max_delay_seconds == 10800
+
+
 def test_a_backoff_that_the_cap_cancels_has_a_warning(croncord, node):
     retries = ("--retries", "3", "--retry-delay", "2h", "--retry-backoff", "2")
     assert (

@@ -35,6 +35,13 @@ async def test_every_field_of_a_job_is_in_the_form(backend):
     assert {it.name for it in FIELDS} <= shown & NAMES
 
 
+@pytest.mark.parametrize(("delay", "cap"), [("7200", 7200), ("3h", 10800), ("1m", 3600)])
+def test_a_retry_cap_that_was_never_set_follows_the_delay(delay, cap):
+    job = spec_json(read_job({"name": "a", "script": "true", "retries": {"delay": "2h"}}))
+    values = typed_from_job(job | {"version": 1}).values | {"retries.delay_seconds": delay}
+    assert read_job(fields_from(typed_from_post(values.items()))).retries.max_delay_seconds == cap
+
+
 def test_the_round_trip_changes_every_field():
     jobs = [spec_json(read_job(it)) for it in VARIANTS]
     for field in FIELDS:
