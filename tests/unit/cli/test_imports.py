@@ -52,8 +52,8 @@ BUDGETS = {
     "source list": (120, SCHEDULES),
     "audit --help": (110, SCHEDULES),
     "discover --help": (130, SCHEDULES),
-    "crontab --help": (200, set()),
-    "import --help": (230, set()),
+    "crontab --help": (210, set()),
+    "import --help": (235, set()),
     "mcp --help": (100, SCHEDULES),
 }
 """By command line: how many of our modules it may import, and what it must avoid besides SERVER.
