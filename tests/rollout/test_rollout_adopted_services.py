@@ -133,6 +133,7 @@ SERVICES = {
     "limited": shell("false", "[Unit]\nStartLimitBurst=1\nStartLimitIntervalSec=1h"),
     "start-limit": shell("echo quota reached; false", "Restart=on-failure\nStartLimitInterval=1h"),
     "says": shell("cat /run/says; exit 2"),
+    "conceals": shell("echo Fatal error: no database; echo done"),
     "loops": shell(
         "test -e /run/mended || ! echo quota reached",
         "Restart=on-failure\nRestartSec=1\n[Unit]\nStartLimitIntervalSec=0",
@@ -212,6 +213,13 @@ def test_a_run_has_the_result_of_its_service(host, name):
 def test_the_error_is_the_services_own_line_if_it_has_one(host, name):
     run = host.run(name)
     assert ERRORS[name] in run["error"], run["log"]
+
+
+def test_a_text_in_the_journal_fails_the_run(host):
+    assert host.run("conceals")["state"] == "succeeded"
+    assert "warning" not in host("croncord job edit conceals --fail-on-text 'Fatal error'").stderr
+    run = host.run("conceals")
+    assert (run["reason"], run["error"]) == ("log_text", "Fatal error: no database")
 
 
 def test_another_error_ends_an_acknowledgment(host):
