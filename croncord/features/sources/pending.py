@@ -67,7 +67,9 @@ def _timeless(pending: PendingCommit) -> object:
 
 
 def _outline(item: PlannedChange) -> PlannedChange:
-    return replace(item, differences=[], script_diff="", runs=None, warnings=[])
+    return replace(
+        item, differences=[], script_diff="", runs=None, warnings=[], schedule_summary=None
+    )
 
 
 def _without_script_warnings(plan: Plan) -> Plan:

@@ -162,7 +162,7 @@ async def test_shortened_plan_keeps_deletions(shop, monkeypatch):
     await shop.set(manual=True, prune=True)
     shop.push(report=None, **{f"job{n}": "" for n in range(20)})
     plan = (await shop.poll()).plan
-    assert (plan.items[0].change, len(plan.items)) == ("delete", 6)
+    assert (plan.items[0].change, len(plan.items)) == ("delete", 5)
     assert "20 to create, 1 to delete" in plan.notes[-1]
 
 
