@@ -239,6 +239,9 @@ def test_a_job_whose_lock_is_never_free_needs_attention_until_it_succeeds():
     cluster.finish(holder)
     cluster.decide()
     finish_all(cluster)
+    assert attention(cluster) == "skipped"  # that run was due before the skipped ones
+    cluster.run_until(at(241))
+    finish_all(cluster)
     assert attention(cluster) is None
 
 

@@ -31,7 +31,7 @@ WITHOUT_CODE = """
     pause_after_failures recovery after after_mode calendars locks secrets notify origin
     expect_within_seconds must_end_by approver approve_in_workflow exit_codes business_days
     day_starts_at wait_for wait_until wait_expired for_each rollout heartbeat ping_grace_seconds
-    run_like autonomous retention
+    run_like autonomous retention fail_on_text warn_on_text
 """
 """Only admins set the values of secrets. Items and upstream results get fixed variable names."""
 

@@ -205,7 +205,7 @@ async def test_runtime_stores_secrets_only_for_an_image_without_a_shell(node, ru
     assert bool(files_with(value, *runtime.stores, node.directory)) == is_stored
     node.path(key, "files/go").touch()
     assert ((await node.end(key)).exit_code, node.logs.output(key)) == (0, b"ready\n***\n")
-    assert (b" stores the values of TOKEN" in node.logs.output(key, 2)) == is_stored
+    assert (" stores the values of TOKEN" in "".join(node.logs.system(key))) == is_stored
     assert is_stored or not files_with(value, *runtime.stores, node.directory)
 
 
@@ -453,7 +453,7 @@ async def test_busy_runtime_delays_runs_without_failing_them(node, runtime, monk
     with locked_storage(runtime):
         node.path(ending, "files/go").touch()
         starting, killed = await node.launch("exit 4"), await node.launch("echo started")
-        await eventually(lambda: b"is busy" in node.logs.output(starting, 2), "the notice")
+        await eventually(lambda: "is busy" in "".join(node.logs.system(starting)), "the notice")
         assert (await node.kill(killed)).outcome == "killed"
     ends = [await node.end(key) for key in (ending, starting)]
     assert [(it.outcome, it.exit_code) for it in ends] == [("exited", 3), ("exited", 4)]
