@@ -107,9 +107,10 @@ def _unlikely_log_text(field: str, text: str) -> Iterator[_Doubt]:
     elif found := _PATTERN_SYNTAX.search(text):
         explanation = f"contains '{found[0]}', which is taken literally. Give each text on its own, without a pattern"
         yield _Doubt(field, text, explanation)
-    # A space on each side is how one asks for a whole word.
-    elif doubt := _unseen_characters(field, text.strip() if text[0] == text[-1] else text, "text"):
-        yield doubt
+    else:
+        is_whole_word = text[0] == text[-1] == " "
+        if doubt := _unseen_characters(field, text.strip(" ") if is_whole_word else text, "text"):
+            yield doubt
 
 
 def _clock_without_colon(field: str, text: str) -> Iterator[_Doubt]:

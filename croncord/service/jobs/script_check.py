@@ -255,7 +255,7 @@ def variable_warnings(spec: JobSpec) -> Iterator[str]:
 
 
 def log_text_warnings(spec: JobSpec) -> Iterator[str]:
-    """Warn if the log that the job's texts are searched in stays empty, as with many cron lines."""
+    """Warn if the script's messages never reach its log, as with many cron lines."""
     names = [name for name in LOG_TEXTS if getattr(spec, name)]
     if not names or _program(_interpreter(spec.script, in_container=False)) not in SHELLS:
         return
@@ -269,15 +269,21 @@ def log_text_warnings(spec: JobSpec) -> Iterator[str]:
 def _redirects_messages(script: str) -> bool:
     """Judge `exec` and the last command. Earlier ones are often tests that are silenced on purpose."""
     lines = [text.replace("\n", " ") for _, text in statements(script)]
+    if not lines:
+        return False
     candidates = [it for it in lines if it.lstrip().startswith("exec ")]
-    for last in lines[-1:]:
-        pipelines = parse(last, is_bash=True)
-        candidates.append(last[pipelines[-1].start :] if pipelines else last)
+    candidates.append(_last_command(lines[-1]))
     # Not the parsed redirections: an import or an adoption can put the command in quotes.
     if any(map(_STDOUT_TO_LOG.search, candidates)):
         return True
     # `dump > FILE` alone stores data, and its errors still reach the log.
     return any(_STDOUT_TO_FILE.search(it) and _MOVES_STDERR.search(it) for it in candidates)
+
+
+def _last_command(line: str) -> str:
+    """Return the last pipeline before any `exit`, or the whole line if it is unclear."""
+    pipelines = [it for it in parse(line, is_bash=True) if it.commands[0].program != "exit"]
+    return line[pipelines[-1].start :] if pipelines else line
 
 
 def _defined_variables(spec: JobSpec) -> set[str]:

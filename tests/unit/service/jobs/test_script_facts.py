@@ -127,6 +127,7 @@ MAGENTO = 'php bin/magento cron:run 2>&1 | grep -v "Ran jobs"'
         ("cd /srv && work >/dev/null 2>&1", True),
         ("work &> log", True),
         ("work >> log", True),
+        ("LINE='work 2>&1 | grep -v noise >> log' sh -c 'eval \"$LINE\"'; exit", True),
         (imported_script("work 2>&1 | logger -t work", "", "/bin/sh"), True),
         ("exec >>log 2>&1\nwork", True),
         (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/sh"), True),
