@@ -32,7 +32,7 @@ from croncord.state.cluster.settings import InitCluster
 from croncord.state.command import Command
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.port import Replica
-from croncord.storage.file_modes import is_own_group, is_shared_by_group
+from croncord.storage.file_modes import is_own_group, is_shared_by_group, user_name
 from croncord.storage.private_file import write_private
 from croncord.text.os_errors import cannot_listen, os_error_text
 
@@ -218,10 +218,16 @@ class NodeRegistration:
 
     async def report_job_settings(self) -> None:
         """Report `run_jobs` and the capabilities as soon as the feature level can store them."""
+        await self._report_with(Rule.NODE_CAPABILITIES)
+
+    async def report_service_user(self) -> None:
+        await self._report_with(Rule.REPLACEMENTS)
+
+    async def _report_with(self, rule: Rule) -> None:
         is_supported = asyncio.Event()
 
         def check_level(*_: object) -> None:
-            if self._replica.state.has(Rule.NODE_CAPABILITIES):
+            if self._replica.state.has(rule):
                 is_supported.set()
 
         with contextlib.ExitStack() as subscriptions:
@@ -285,9 +291,15 @@ class NodeRegistration:
             capabilities=settings.capabilities
             if self._replica.state.has(Rule.NODE_CAPABILITIES)
             else (),
+            service_user=reported_user(self._replica.state.level),
             joined_at=now,
             changed_at=now,
         )
+
+
+def reported_user(level: int) -> str:
+    """Return this daemon's user, if that feature level can store it."""
+    return user_name(os.geteuid()) if Rule.REPLACEMENTS.applies_at(level) else ""
 
 
 async def publish_public_url(settings: Settings, replica: Replica, clock: Clock) -> None:

@@ -21,7 +21,12 @@ from croncord import __version__
 from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
-from croncord.daemon.bootstrap import RETRY_SECONDS, matches_stored_node, prepare_data_dir
+from croncord.daemon.bootstrap import (
+    RETRY_SECONDS,
+    matches_stored_node,
+    prepare_data_dir,
+    reported_user,
+)
 from croncord.daemon.container import shutdown
 from croncord.daemon.container.probes import Probes
 from croncord.daemon.daemon_log import configure_log
@@ -361,6 +366,7 @@ class Worker:
                     capabilities=settings.capabilities
                     if Rule.NODE_CAPABILITIES.applies_at(level)
                     else (),
+                    service_user=reported_user(level),
                     joined_at=now,
                     changed_at=now,
                 )

@@ -160,6 +160,7 @@ class Rule(Enum):
     DELEGATED_VERSIONS = 7, "A reported run has a job version that was delegated to its node"
     ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"
     RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
+    REPLACEMENTS = 7, "The cluster keeps the role and service user of a node for its replacement"
     LATE_WORKER_SECRETS = 7, "A worker's record has the secrets that follow a run's assignment"
     VARIABLES_KEEP_USER = 7, "A run with a limited requester's variables does not get another user"
     ACKNOWLEDGED_WORK_STAYS = 7, "An acknowledged failure stays open if a schedule repeats its work"

@@ -56,6 +56,8 @@ class Node(Value, frozen=True, kw_only=True):
     instance_at: Annotated[Instant | None, since(4)] = None
     capabilities: Annotated[tuple[str, ...], since(4)] = ()
     """What its settings enable: see `croncord.domain.capabilities`."""
+    service_user: Annotated[str, since(7)] = ""
+    """The Unix user of its daemon; empty until it has reported one."""
     joined_at: datetime
     changed_at: datetime
 
@@ -108,6 +110,12 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     join_token: Annotated[str, since(4)] = ""
     labels: Annotated[dict[str, str] | None, since(7)] = None
     """Those of an ephemeral worker that has deregistered; None if they were not recorded."""
+    role: Annotated[NodeRole | None, since(7)] = None
+    """Like the next fields, it is for a node that takes the name; see `former_node`."""
+    service_user: Annotated[str, since(7)] = ""
+    only_for: Annotated[tuple[Label, ...], since(7)] = ()
+    assigned_labels: Annotated[dict[Label, Label] | None, since(7)] = None
+    """The labels of a worker that had them from its join token."""
 
 
 FREEZE_SECONDS_MAX: Final = 30

@@ -14,6 +14,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerIdentity, WorkerKey, WorkerPolicy
 from croncord.state.audit import labels_text
+from croncord.state.cluster.former_nodes import with_inheritance
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event, node_events
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -45,6 +46,8 @@ def identity_of(state: ClusterState, name: str) -> WorkerIdentity:
 def removal_record(state: ClusterState, node: Node, at: datetime, by: str) -> RemovedNode:
     """Return what the cluster remembers about a node after its removal."""
     record = RemovedNode(name=node.name, at=at, by=by, join_token=node.join_token)
+    if state.has(Rule.REPLACEMENTS):
+        record = with_inheritance(state, record, node)
     if node.role != "worker":
         return record
     identity = identity_of(state, node.name)

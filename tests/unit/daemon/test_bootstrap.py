@@ -1,4 +1,6 @@
 import asyncio
+import os
+import pwd
 import socket
 import stat
 
@@ -154,3 +156,19 @@ async def test_capabilities_are_registered_at_level_4_and_follow_the_settings(tm
     assert replica.state.nodes["n1"].capabilities == ("containers", "secret-command:pass")
     await introduction(tmp_path, replica, vault_address="https://vault.example.com").run()
     assert replica.state.nodes["n1"].capabilities == ("vault",)
+
+
+async def test_the_service_user_is_registered_once_the_feature_level_can_store_it(
+    tmp_path, replica
+):
+    registration = introduction(tmp_path, replica)
+    await registration.run()
+    reporting = asyncio.create_task(registration.report_service_user())
+    for level in range(2, 8):
+        await registration.run()
+        assert replica.state.nodes["n1"].service_user == ""
+        await replica.propose(
+            RaiseLevel(at=SystemClock().now(), term=replica.state.term, level=level)
+        )
+    await reporting
+    assert replica.state.nodes["n1"].service_user == pwd.getpwuid(os.geteuid()).pw_name
