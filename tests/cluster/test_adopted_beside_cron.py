@@ -304,6 +304,7 @@ def test_a_node_with_fewer_privileges_than_cron_says_so(tmp_path):
         assert preview["logged"]["result"] == "ready"
         assert preview["root"]["result"] == "refused"
         assert "no CAP_SYS_MODULE," in preview["root"]["differences"][0]["text"]
+        assert "`croncord_dropped_capabilities: []`" in preview["root"]["differences"][0]["text"]
         job = {"name": "limit", "script": "[ $(ulimit -Hn) = 2000 ]", "run_like": "cron"}
         node.post("/api/v1/jobs", job)
         ended = node.fleet.wait_run(node.post("/api/v1/jobs/limit/run")["id"])

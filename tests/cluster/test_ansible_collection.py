@@ -98,11 +98,15 @@ def test_the_archive_has_no_credentials_and_its_role_plans_valid_settings(checko
     unit = PLAYBOOKS / "roles/croncord/templates/user.conf.j2"
     shared |= {"ansible_connection": "local", "unit": str(unit), "croncord_account": {"uid": 990}}
     hosts = {"n1": {}, "w1": {"croncord_role": "worker", "croncord_container_runtime": "none"}}
+    hosts["root"] = hosts["w1"] | {"croncord_run_as": "root"}
+    hosts["confined"] = hosts["root"] | {"croncord_dropped_capabilities": ["CAP_SYS_BOOT"]}
     (checkout / "hosts.json").write_text(json.dumps({"croncord": {"hosts": hosts, "vars": shared}}))
     (checkout / "play.yml").write_text(PLAY)
     assert CREDENTIAL not in run(checkout, "ansible-playbook -vvv -i hosts.json play.yml")
 
-    member, worker = (json.loads((checkout / f"{it}.json").read_text()) for it in hosts)
+    member, worker, root, confined = (
+        json.loads((checkout / f"{it}.json").read_text()) for it in hosts
+    )
     planned = member["plan"]["node"]["settings"]
     assert (planned["run_jobs"], planned["trusted_proxies"]) == (True, None)
     assert not planned.keys() & {"role", "public_url", "password_sign_in", "vault_ca"}
@@ -117,3 +121,5 @@ def test_the_archive_has_no_credentials_and_its_role_plans_valid_settings(checko
     assert "oidc_issuer" not in worker["plan"]["node"]["settings"]
     assert "\nEnvironment=XDG_RUNTIME_DIR=/run/user/990\n" in member["unit"]
     assert ["\nNoNewPrivileges=yes\n" in it["unit"] for it in (member, worker)] == [False, True]
+    assert root["unit"].split("[Service]")[1].split() == ["User=root"]
+    assert "\nCapabilityBoundingSet=~CAP_SYS_BOOT\n" in confined["unit"]

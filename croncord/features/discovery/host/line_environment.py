@@ -30,7 +30,12 @@ _CAPABILITIES: Final = {
     32: "CAP_MAC_OVERRIDE",
     33: "CAP_MAC_ADMIN",
 }
-"""Those that the Ansible role drops by default."""
+"""Those that the Ansible role dropped by default up to release 0.6.0."""
+_REGAIN_CAPABILITIES: Final = (
+    "if the line needs them, first run the Ansible playbook `site` with "
+    "`croncord_dropped_capabilities: []`, or remove CapabilityBoundingSet from the node's unit "
+    "(see `systemctl cat croncord`) and restart it"
+)
 _GAINS_PRIVILEGES: Final = re.compile(r"\b(?:sudo|doas)\b")
 
 
@@ -87,7 +92,11 @@ class LineEnvironment:
     def _sandbox_differences(self, user: str, command: str) -> Iterator[Difference]:
         unlike, lacking = self._sandbox
         if lacking and (user == "root" or _GAINS_PRIVILEGES.search(command)):
-            unlike = [*unlike, f"no {', '.join(lacking)}"]
+            yield Difference(
+                kind="sandbox",
+                text=f"unlike cron, the node and its jobs have no {', '.join(lacking)}; "
+                + _REGAIN_CAPABILITIES,
+            )
         if unlike:
             yield Difference(
                 kind="sandbox",

@@ -105,10 +105,8 @@ croncord_tls_renew_days: 30   # renew such a certificate if it expires within th
 # The service user: by default the present one, and root on a new host. A missing user is created.
 croncord_run_as: "{{ croncord_found.user | default('root', true) }}"
 croncord_user_groups: []      # supplementary groups of that system user
-# Removed from the daemon and all jobs when the service runs as root.
-croncord_dropped_capabilities: >-
-  {{ [] if croncord_found.is_adopted | default(false)
-     else ['CAP_SYS_MODULE', 'CAP_SYS_BOOT', 'CAP_MAC_ADMIN', 'CAP_MAC_OVERRIDE'] }}
+# Removed from the daemon and all jobs when the service runs as root, for example [CAP_SYS_MODULE, CAP_SYS_BOOT].
+croncord_dropped_capabilities: []
 croncord_open_files: null     # limit of open files; CronCord's unit has 65536
 croncord_unit_extra: []       # additional lines for the [Service] section
 
