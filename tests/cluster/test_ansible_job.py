@@ -34,7 +34,7 @@ def ansible(node, tmp_path):
     (tmp_path / ".netrc").touch(0o600)
     (tmp_path / ".netrc").write_text("default login other password other\n")
 
-    def run(command, token=TOKEN):
+    def run(command, token=TOKEN, **variables):
         environment = {
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "HOME": str(tmp_path),
@@ -44,6 +44,7 @@ def ansible(node, tmp_path):
             "CRONCORD_URL": f"https://127.0.0.1:{free_ports(1)[0]}, {node.url}/",
             "CRONCORD_TOKEN": token,
             "CRONCORD_CA_FILE": str(node.ca),
+            **variables,
         }
         done = subprocess.run(
             shlex.split(command),
@@ -66,7 +67,7 @@ def ansible(node, tmp_path):
 def results(ansible, tmp_path):
     """Run the module once for each set of options, and return its results."""
 
-    def run(*options, check_mode=False):
+    def run(*options, check_mode=False, **variables):
         tasks = [
             {
                 "croncord_job": it,
@@ -80,7 +81,7 @@ def results(ansible, tmp_path):
         tasks.append({"copy": {"content": content, "dest": "results.json"}})
         play = {"hosts": "localhost", "gather_facts": False, "tasks": tasks}
         (tmp_path / "play.json").write_text(json.dumps([play], indent=1))
-        ansible("ansible-playbook -vvv play.json")
+        ansible("ansible-playbook -vvv play.json", **variables)
         return json.loads((tmp_path / "results.json").read_text())
 
     return run
@@ -116,6 +117,19 @@ def test_the_playbook_of_the_manual_changes_nothing_on_its_second_run(node, ansi
     shown = ansible(preview).splitlines()
     assert {"-echo old", "+echo new"} <= set(shown)
     assert node.get("/api/v1/jobs/backup")["version"] == 1
+
+
+def test_the_token_comes_from_the_file_that_the_guide_exports(results, tmp_path):
+    job, file = {"name": "gone", "state": "absent"}, tmp_path / "croncord-admin.token"
+
+    def result(name):
+        return results(job, CRONCORD_TOKEN="", CRONCORD_TOKEN_FILE=name)[0]
+
+    assert f"cannot read {file} on the host" in result(file.name)["msg"]
+    assert "unless CRONCORD_TOKEN or CRONCORD_TOKEN_FILE is set" in result("")["msg"]
+    assert results(job, CRONCORD_TOKEN_FILE=str(file))[0]["change"] == "unchanged"
+    file.write_text(f"{TOKEN}\n")
+    assert result(str(file))["change"] == "unchanged"
 
 
 def test_a_rename_keeps_the_job_and_only_an_explicit_value_resumes_it(node, results):

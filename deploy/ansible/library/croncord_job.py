@@ -30,9 +30,10 @@ options:
     elements: str
     required: true
   token:
-    description: An API token. Check mode needs only the C(plan) scope. Defaults to E(CRONCORD_TOKEN).
+    description:
+      - An API token. Check mode needs only the C(plan) scope.
+      - Defaults to E(CRONCORD_TOKEN), and then to the contents of the file in E(CRONCORD_TOKEN_FILE).
     type: str
-    required: true
   ca:
     description: A file with the cluster's CA certificate. Defaults to E(CRONCORD_CA_FILE).
     type: path
@@ -66,6 +67,7 @@ differences:
 # ruff: noqa: E402 - Ansible expects the documentation before the imports
 import ast
 import json
+import os
 import re
 import ssl
 import time
@@ -89,12 +91,7 @@ ARGUMENTS = {
         "required": True,
         "fallback": (env_fallback, ["CRONCORD_URL"]),
     },
-    "token": {
-        "type": "str",
-        "required": True,
-        "no_log": True,
-        "fallback": (env_fallback, ["CRONCORD_TOKEN"]),
-    },
+    "token": {"type": "str", "no_log": True, "fallback": (env_fallback, ["CRONCORD_TOKEN"])},
     "ca": {"type": "path", "fallback": (env_fallback, ["CRONCORD_CA_FILE"])},
     "timeout": {"type": "int", "default": 30},
 }
@@ -203,6 +200,23 @@ def _unavailable(error: HTTPError) -> str:
 
 def _with_hint(message: str, hint: str | None) -> str:
     return f"{message}. {hint}" if hint else message
+
+
+def token_from_file() -> str:
+    name = os.environ.get("CRONCORD_TOKEN_FILE")
+    if not name:
+        raise Failure("token: is required unless CRONCORD_TOKEN or CRONCORD_TOKEN_FILE is set")
+    path = Path(name).expanduser().absolute()  # a task does not run in the shell's directory
+    try:
+        token = path.read_text(encoding="utf-8-sig", errors="replace").strip()
+    except OSError as error:
+        raise Failure(
+            f"CRONCORD_TOKEN_FILE: cannot read {path} on the host that runs this task: "
+            f"{error.strerror}"
+        ) from None
+    if not token:
+        raise Failure(f"CRONCORD_TOKEN_FILE: {path} is empty")
+    return token
 
 
 def desired_jobs(params: dict[str, Any]) -> dict[str, Any]:
@@ -336,7 +350,9 @@ def diff_of(change: dict[str, Any]) -> dict[str, str]:
 def main() -> None:
     module = AnsibleModule(ARGUMENTS, supports_check_mode=True)
     try:
-        cluster, desired = Cluster(module.params), desired_jobs(module.params)
+        token = module.params["token"] or token_from_file()
+        module.no_log_values.add(token)
+        cluster, desired = Cluster({**module.params, "token": token}), desired_jobs(module.params)
         change = planned_change(cluster, desired, is_check_mode=module.check_mode)
         is_changed = change["change"] != "unchanged"
         if is_changed and not module.check_mode:

@@ -32,3 +32,29 @@
   vars:
     croncord_is_second_pass: true
   when: (croncord_has_changed or croncord_policy_applied is changed) and not ansible_check_mode
+
+- name: Say how to sign in for the first time
+  when: croncord_cluster.ready | length > 0 and not ansible_check_mode
+  run_once: true
+  block:
+    - name: Look for users
+      ansible.builtin.command:
+        argv: "{{ croncord_cluster.contact.program + ['user', 'list', '--json'] }}"
+      environment:
+        CRONCORD_DATA_DIR: "{{ croncord_cluster.contact.data_dir }}"
+      delegate_to: "{{ croncord_cluster.contact.host }}"
+      register: croncord_users
+      changed_when: false
+      failed_when: false  # without an answer, the advice is shown
+
+    # Not the link itself: anyone who can read the playbook's log could use it.
+    - name: Show how to sign in to the web UI
+      ansible.builtin.debug:
+        msg: >-
+          {{ 'To create the first admin of the web UI, run `sudo croncord setup-link` on ' ~ croncord_cluster.contact.host
+             ~ ', and open the link that it prints.' if croncord_allows_passwords
+             else 'Open the web UI on ' ~ croncord_cluster.contact.host ~ ', and sign in with single sign-on.' }}
+      vars:
+        croncord_allows_passwords: >-
+          {{ hostvars[croncord_cluster.contact.host].croncord_found.settings.password_sign_in | default(true) }}
+      when: croncord_users.rc | default(1) != 0 or not (croncord_users.stdout | from_json)['items']
