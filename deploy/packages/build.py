@@ -104,7 +104,8 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
         environment={},
     )
     write(tree / "usr/lib/systemd/system/croncord.service", unit + "\n")
-    write(tree / HOME / "set-up", (HERE / "set-up").read_text(), mode=0o755)
+    for script in ("set-up", "removal-notice"):
+        write(tree / HOME / script, (HERE / script).read_text(), mode=0o755)
     release = ROOT / "deploy/ansible/roles/croncord/files/release-entries"
     write(tree / HOME / release.name, release.read_text(), mode=0o755)
     write(tree / settings[1:], (HERE / "croncord.toml").read_text(), mode=0o640)

@@ -36,6 +36,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 if [ $1 -eq 0 ]; then
   /usr/lib/croncord/release-entries pinned /usr/bin/croncord || true
   if [ -d /run/systemd/system ]; then systemctl disable --now croncord.service; fi
+  /usr/lib/croncord/removal-notice || true
   echo "croncord: data remains in /var/lib/croncord; a modified configuration is saved as /etc/croncord/croncord.toml.rpmsave"
 fi
 

@@ -5,6 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from croncord.config.node_identity import NodeIdentity
+from croncord.daemon.data_dir import ClusterRecord, DataDir
+
 ROOT = Path(__file__).parents[2]
 SCRIPTS = ROOT / "deploy/packages/deb"
 FIRST_INSTALL = (["preinst", "install"], ["postinst", "configure", ""])
@@ -53,6 +56,24 @@ def test_a_reinstallation_says_how_to_start_a_disabled_service(dpkg):
     output = dpkg(REINSTALL, enabled=False)
     assert "systemctl enable --now croncord" in output
     assert "invoked" not in output
+
+
+@pytest.mark.parametrize(
+    ("record", "expected"),
+    [
+        (ClusterRecord(cluster_id="c1", urls=("https://10.0.0.1:8470",)), True),
+        (ClusterRecord(cluster_id="c1"), False),
+        (ClusterRecord(), False),
+    ],
+    ids=["with-other-members", "alone", "never-joined"],
+)
+def test_a_removal_says_how_to_remove_the_node_from_its_cluster(tmp_path, record, expected):
+    config = tmp_path / "croncord.toml"
+    config.write_text(f'# data_dir = "/elsewhere"\ndata_dir = "{tmp_path}"  # moved\n')
+    DataDir(tmp_path).store_cluster_record(record)
+    DataDir(tmp_path).store_identity(NodeIdentity(name="web-1.example"))
+    output = subprocess.check_output([SCRIPTS.parent / "removal-notice", config], text=True)
+    assert ("croncord node remove web-1.example\n" in output, bool(output)) == (expected, expected)
 
 
 @pytest.mark.parametrize("file", ["deb/control", "croncord.spec"])

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.marks import store_retargeted_jobs
 from croncord.features.discovery.host.requests import find_entries
 from croncord.features.imports.crontab.host_files import SPOOLS
 from croncord.features.imports.crontab.marker import Marker, mark
@@ -72,6 +73,26 @@ def test_the_printed_command_restores_a_crontab_exactly(tmp_path, name):
     assert file.read_text("latin-1") == f"# \xff\n{line}\n{line}\n"
 
 
+def test_the_entries_of_a_job_that_was_moved_get_no_warning(tmp_path, crontab):
+    timer = tmp_path / "etc/systemd/system/backup.timer.d/croncord.conf"
+    timer.parent.mkdir(parents=True)
+    timer.write_text(mark("disabled", MARKER) + "\n")
+    store_retargeted_jobs(Machine("n1", root=tmp_path), ["other", MARKER.job_id])
+    assert "WARNING" not in notice(tmp_path)
+    assert notice(tmp_path, "all").count("WARNING") == 2
+
+
+def test_the_printed_command_leaves_the_line_of_a_job_that_was_moved(tmp_path, crontab):
+    moved, line = crontab.read_text(), "0 4 * * * root report"
+    crontab.write_text(moved + mark(line, Marker("j2", MARKER.at)) + "\n")
+    store_retargeted_jobs(Machine("n1", root=tmp_path), [MARKER.job_id])
+    text = notice(tmp_path)
+    assert (f"{crontab}, line 1" in text, f"{crontab}, line 2" in text) == (False, True)
+    command = next(it for it in text.splitlines() if "sed " in it).removeprefix("croncord:")
+    subprocess.run(["/bin/sh", "-c", command.replace("FILE", str(crontab))], check=True)
+    assert crontab.read_text() == f"{moved}{line}\n"
+
+
 def test_an_adopted_timer_gets_its_commands(tmp_path):
     file = tmp_path / "etc/systemd/system/backup.timer.d/croncord.conf"
     file.parent.mkdir(parents=True)
@@ -99,7 +120,9 @@ def test_only_a_removal_releases_entries_and_never_fails_for_it(
         spec = (DEPLOY / "packages/croncord.spec").read_text()
         script = spec.partition("%preun\n")[2].partition("%postun")[0]
     script = script.replace("/usr/lib/croncord", str(tmp_path)).replace("/run/", f"{tmp_path}/run/")
-    (tmp_path / "release-entries").write_text("#!/bin/sh\necho NOTICE\nexit 1\n")
-    (tmp_path / "release-entries").chmod(0o700)
+    names = ["release-entries", "removal-notice"]
+    for name in names:
+        (tmp_path / name).write_text(f"#!/bin/sh\necho {name}\nexit 1\n")
+        (tmp_path / name).chmod(0o700)
     output = subprocess.check_output(["/bin/sh", "-ec", script, "prerm", action], text=True)
-    assert ("NOTICE" in output) == expected
+    assert output.splitlines()[:2] == (names if expected else [])

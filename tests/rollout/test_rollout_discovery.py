@@ -559,6 +559,7 @@ def test_removing_a_workers_package_releases_all_but_a_retargeted_entry(cluster)
     output = host("apt-get remove --yes croncord").stdout
 
     assert "can run on other nodes: /etc/cron.d/retargeted, line 1" in output
+    assert "WARNING" not in output
     paused = {it["name"] for it in cluster.call("GET", "/jobs?limit=500")["items"] if it["paused"]}
     assert [entry for entry, job in jobs.items() if job in paused] == entries
     wait_for_next_runs([*entries, moved._replace(host=member)])

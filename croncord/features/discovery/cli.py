@@ -146,7 +146,7 @@ def _add_release(verbs: Verbs[Any]) -> None:
         "--job",
         action=SingleValue,
         metavar="NAME",
-        help="the entry that this job has adopted; with --local, give the job ID in its marker",
+        help="the entry that this job has adopted; with --local, also the job ID in its marker",
     )
     verb.add_argument("--node", action=SingleValue, help="all adopted entries of this node")
     verb.add_argument(

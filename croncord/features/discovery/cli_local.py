@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from croncord.cli import format as fmt
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.progress import Progress
@@ -21,7 +23,7 @@ from croncord.features.discovery.cli_output import (
 )
 from croncord.features.discovery.host.files import Receipts
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.marks import retargeted_jobs
+from croncord.features.discovery.host.marks import job_names, retargeted_jobs
 from croncord.features.discovery.host.random_delay import WAIT_MAX, delayed_until
 from croncord.features.discovery.host.requests import find_entries, move
 from croncord.features.discovery.messages import Entry, Inventory, Move, Order, Result
@@ -64,12 +66,14 @@ def release_here(args: argparse.Namespace) -> int:
     found, gaps = find_entries(machine)
     host = HostEntries(Inventory(entries=tuple(it.entry for it in found)))
     _warn_of_gaps(gaps)
-    chosen = _chosen(args, [it.entry for it in found if it.entry.marker])
+    names = job_names(machine)
+    chosen = _chosen(args, [it.entry for it in found if it.entry.marker], names)
     retargeted = retargeted_jobs(machine)
     if args.keep_retargeted:
         chosen = _leave_out_retargeted(chosen, retargeted)
     items = [_previewed(machine, host, it, retargeted) for it in found if it.entry in chosen]
-    print_preview(args, items, "No adopted entries to release were found on this host.")
+    named = [replace(it, job=names.get(it.job or "", it.job)) for it in items]
+    print_preview(args, named, "No adopted entries to release were found on this host.")
     if items:
         _note_effects(machine)
     statuses = []
@@ -113,13 +117,17 @@ def _note_effects(machine: Machine) -> None:
         note(_NODE_RUNS)
 
 
-def _chosen(args: argparse.Namespace, marked: list[Entry]) -> list[Entry]:
+def _chosen(args: argparse.Namespace, marked: list[Entry], names: dict[str, str]) -> list[Entry]:
     """Return the entries to release; by default all. An ID selects every entry of the same job."""
     hint = "List them with `croncord discover release --local --dry-run`."
     if args.job is not None:
-        if chosen := [it for it in marked if it.marker == args.job]:
+        named = [it for it in marked if names.get(it.marker or "") == args.job]
+        if chosen := [it for it in marked if it.marker == args.job] or named:
             return chosen
-        raise NotFound(f"no adopted entry on this host has the job ID {args.job!r}", hint=hint)
+        raise NotFound(
+            f"no adopted entry on this host has the job ID {args.job!r}, or that job name",
+            hint=hint,
+        )
     by_id = {it.id: it for it in marked}
     jobs = set()
     for given in args.trailing:

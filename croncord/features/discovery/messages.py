@@ -173,6 +173,8 @@ class Scan(Request, frozen=True, kw_only=True, tag=True):
     """The entries for which the reply has a draft. `all` omits those of packages."""
     retargeted: tuple[JobId, ...] | None = None
     """The adopted jobs that can run on other nodes, which the host stores for an uninstallation."""
+    job_names: tuple[tuple[JobId, str], ...] = ()
+    """The name of each adopted job, which the host stores together with `retargeted`."""
 
 
 class Move(Request, frozen=True, kw_only=True, tag=True):

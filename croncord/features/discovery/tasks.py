@@ -178,12 +178,11 @@ class NodeHandover:
         self._check_at = services.clock.monotonic() + CHECK_SECONDS
         node = services.replica.state.nodes[self._node]
         retargeted = tuple(it.job_id for it in adoptions if self._steps(it).is_retargeted())
+        jobs = (services.replica.state.jobs.get(it.key) for it in adoptions)
+        names = tuple((it.id, it.spec.name) for it in jobs if it)
+        scan = Scan(retargeted=retargeted, job_names=names, is_brief=True)
         # It is connected, even if the leader has not noticed that yet.
-        reply = (
-            await self._hosts.scan(
-                [replace(node, up=True)], Scan(retargeted=retargeted, is_brief=True)
-            )
-        )[node.name]
+        reply = (await self._hosts.scan([replace(node, up=True)], scan))[node.name]
         if not isinstance(reply, Inventory):
             _log.warning("could not check the adopted entries of %s: %s", node.name, reply.reason)
             return

@@ -4,9 +4,11 @@ Users can write any marker into their crontabs, so a marker alone does not prove
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
+
+import msgspec
 
 from croncord.features.discovery.host import files, stored_time
 from croncord.features.discovery.host.machine import Machine, short_digest
@@ -59,6 +61,21 @@ def store_retargeted_jobs(machine: Machine, job_ids: Collection[str]) -> None:
     if set(job_ids) != retargeted_jobs(machine):
         folder = files.own_folder(machine, "adopted").parent
         files.write(folder / "retargeted", "\n".join(job_ids).encode())
+
+
+def job_names(machine: Machine) -> dict[str, str]:
+    """Return the names that the adopted jobs had at the cluster's last check, by job ID."""
+    try:
+        content = (machine.own_directory / "job-names").read_bytes()
+        return msgspec.json.decode(content, type=dict[str, str])
+    except (OSError, msgspec.DecodeError):  # a release must also work without the names
+        return {}
+
+
+def store_job_names(machine: Machine, names: Mapping[str, str]) -> None:
+    if names != job_names(machine):
+        folder = files.own_folder(machine, "adopted").parent
+        files.write(folder / "job-names", msgspec.json.encode(names))
 
 
 def _suffix(name: str) -> str:

@@ -15,7 +15,7 @@ from croncord.features.discovery.host.activity.report import add_last_starts, ma
 from croncord.features.discovery.host.crontab_moves import CrontabMoves
 from croncord.features.discovery.host.crontabs import Crontabs
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.marks import store_retargeted_jobs
+from croncord.features.discovery.host.marks import store_job_names, store_retargeted_jobs
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.host.orders import fingerprint, waiting
 from croncord.features.discovery.host.packages import packages_of, review_package
@@ -54,7 +54,7 @@ def find_entries(machine: Machine) -> tuple[list[Found], list[str]]:
 
 
 def scan(machine: Machine, request: Scan) -> Inventory:
-    """Describe the host's entries. Also store `request.retargeted`, for a release without a cluster."""
+    """Describe the host's entries. Also store what a release without a cluster needs to know."""
     if machine.mode == "off":
         return Inventory(is_off=True, gaps=(machine.read_only,), read_only=machine.read_only)
     found, gaps = find_entries(machine)
@@ -67,6 +67,7 @@ def scan(machine: Machine, request: Scan) -> Inventory:
     if request.retargeted is not None and not machine.read_only:
         try:
             store_retargeted_jobs(machine, request.retargeted)
+            store_job_names(machine, dict(request.job_names))
         except OSError as error:
             gaps.append(f"cannot write to {machine.own_directory}: {os_error_text(error)}")
     receipts = files.Receipts(machine).job_ids()

@@ -146,6 +146,15 @@ def test_a_removal_keeps_the_entry_of_a_job_that_can_run_elsewhere(host):
     assert host.lines() == [BACKUP, REPORT]
 
 
+def test_the_table_has_the_names_of_the_jobs_and_json_has_their_ids(host):
+    scan(cli_local.this_machine(), Scan(retargeted=(), job_names=(("j1", "nightly"),)))
+    rows = host.release("--dry-run")[1].splitlines()[1:3]
+    assert [row.split()[2] for row in rows] == ["nightly", "j2"]
+    status, out, _ = host.release("--job", "nightly", "--yes", "--json")
+    assert (status, [it["job"] for it in json.loads(out)["items"]]) == (0, ["j1"])
+    assert host.lines() == [BACKUP, SECOND]
+
+
 @pytest.mark.parametrize(("reported_after", "waited"), [(30, 31), (999, 75)])
 def test_a_running_node_gets_time_to_report_the_release(host, monkeypatch, reported_after, waited):
     def sleep(seconds):

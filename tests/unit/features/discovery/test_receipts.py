@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Target
 from croncord.features.discovery.host.files import Receipts
 from croncord.features.discovery.host.machine import Machine
-from croncord.features.discovery.host.marks import retargeted_jobs
+from croncord.features.discovery.host.marks import job_names, retargeted_jobs
 from croncord.features.discovery.host.requests import move
 from croncord.features.discovery.messages import Move, Order
 from croncord.state.jobs import PauseJob
@@ -108,3 +108,9 @@ async def test_the_host_learns_which_jobs_can_run_without_it(host, nodes, expect
     host.restart()
     await host.step()
     assert (job(host).id in retargeted_jobs(host.machine)) == expected
+
+
+async def test_the_host_learns_the_names_of_its_jobs(host):
+    host.restart()
+    await host.step()
+    assert job_names(host.machine) == {job(host).id: job(host).spec.name}
