@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
-from croncord.config.data_files import BACKUPS, BACKUPS_MARK, REPLACED_FILES
+from croncord.config.data_files import AUTONOMOUS_FILES, BACKUPS, BACKUPS_MARK, REPLACED_FILES
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.domain.node_model import Node
 from croncord.features.backups.files import file_name
@@ -108,7 +108,20 @@ def test_labels_that_are_not_in_the_inventory_are_reported():
 
 
 def test_the_role_moves_the_same_files_as_the_product():
-    assert {*FILES.NODE_FILES} == {*REPLACED_FILES}
+    assert {*FILES.RUN_FILES} == {"runs", *AUTONOMOUS_FILES}
+    assert {*FILES.NODE_FILES} == {*REPLACED_FILES} - {*FILES.RUN_FILES}
+
+
+def test_undoing_a_restore_keeps_the_journal_and_the_results_of_autonomous_jobs(tmp_path):
+    stayed = ["autonomous.journal", "runs/local.1/log", "runs/ended/local.2"]
+    moved = ["raft/old", "runs/other.1/log"]
+    for name in (*stayed, "raft/restored", *(f"replaced-1/{it}" for it in moved)):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    plugin("modules", "restore").put_back(tmp_path / "replaced-1", tmp_path)
+    found = [str(it.relative_to(tmp_path)) for it in tmp_path.rglob("*") if it.is_file()]
+    assert sorted(found) == sorted(stayed + moved)
+    assert FILES.old_data(tmp_path) == []
 
 
 @pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)

@@ -10,10 +10,6 @@ from ansible.plugins.action import ActionBase
 Host = dict[str, Any]
 """`host`, `name`, `is_worker`, `data_dir` and `batch` from the inventory, and `node` from croncord_info."""
 _NO_ANSWER: dict[str, Any] = {"leader": None, "level": 0, "nodes": []}
-_REMOVED = (
-    "was removed from the cluster, so it is skipped. Remove it from the inventory. To let it "
-    "rejoin, run remove.yml for this host, then site.yml."
-)
 _ELSEWHERE = (
     "is not in the inventory and is not changed. Upgrade it manually, or remove it with "
     "`croncord node remove`."
@@ -56,7 +52,7 @@ def survey(
     return {
         "problems": conflicts + problems,
         "conflicts": conflicts,
-        "notes": _notes(cluster.removed, elsewhere),
+        "notes": _notes(cluster, elsewhere),
         "founder": founder["host"] if founder else "",
         "contact": _address(contact),
         "holder": _address(holder),
@@ -212,9 +208,20 @@ def _witness(members: list[Host]) -> dict[str, Any] | None:
     return next((it["node"] for it in members if it["node"]["cluster"]), None)
 
 
-def _notes(removed: list[str], elsewhere: list[str]) -> list[str]:
-    notes = [f"{host} {_REMOVED}" for host in removed]
+def _notes(cluster: _Cluster, elsewhere: list[str]) -> list[str]:
+    notes = [_about_removed(it) for it in cluster.everyone if it["host"] in cluster.removed]
     return notes + [f"{name} {_ELSEWHERE}" for name in elsewhere]
+
+
+def _about_removed(host: Host) -> str:
+    """Only `croncord join` keeps the host's record of the times that it has started."""
+    role = " --role worker" if host["is_worker"] else ""
+    return (
+        f"{host['host']} was removed from the cluster, so it is skipped. Remove it from the "
+        f"inventory. To let it rejoin, run `croncord cluster join-token --name {host['name']}{role} "
+        "--format join` on a member, and the printed command with --replace-data on this host. "
+        "Then run site.yml."
+    )
 
 
 def _address(host: Host | None) -> dict[str, Any]:
@@ -244,8 +251,10 @@ def _identity_problems(everyone: list[Host]) -> list[str]:
         listed = "; ".join(f"{id_}: {', '.join(hosts[:5])}" for id_, hosts in clusters.items())
         problems.append(
             f"The hosts belong to different clusters ({listed}), which cannot be merged. Correct "
-            "the inventory. To give up a host's cluster, export its jobs, and run remove.yml with "
-            "--limit for that host, which moves its data aside."
+            "the inventory. After a restore, the hosts of the old cluster join with `croncord join "
+            "--replace-data`; see /docs/operate/backup in the manual. To give up a host's cluster, "
+            "export its jobs, and run remove.yml with --limit for that host, which moves its data "
+            "aside."
         )
     names = Counter(it["name"] for it in everyone if it["name"])
     if twice := sorted(name for name, count in names.items() if count > 1):

@@ -9,7 +9,14 @@ from pathlib import Path
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_files import NODE_FILES, automatic_backups, delete, old_data, set_aside
+from ..module_utils.croncord_files import (
+    NODE_FILES,
+    RUN_FILES,
+    automatic_backups,
+    delete,
+    old_data,
+    set_aside,
+)
 
 DOCUMENTATION = """
 module: croncord_data
@@ -53,7 +60,7 @@ def main() -> None:
 
 def delete_node(data_dir: Path, config_dir: Path) -> tuple[bool, list[Path]]:
     """Return whether anything was deleted, and the directories that remain."""
-    own = [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, "lock"))]
+    own = [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, *RUN_FILES, "lock"))]
     backups = data_dir / "backups"
     if not backups.is_symlink():
         files = automatic_backups(backups)

@@ -22,6 +22,7 @@ from ..module_utils.croncord_files import (
     is_from_older_role,
     is_in_use,
     need_toml,
+    old_data,
     settings_in,
     text_of,
 )
@@ -103,6 +104,7 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
     was_reachable = not identity.get("raft", "127.").startswith(_LOOPBACK)
     return {
         "data_dir": str(data_dir),
+        "old_data": list(map(str, old_data(data_dir))),
         "was": was,
         "was_removed": (data_dir / "removed.json").exists(),
         "is_restoring": (data_dir / "restoring").exists(),

@@ -16,7 +16,6 @@ from ..module_utils.croncord_files import (
     as_owner_of,
     copy_entries,
     delete,
-    old_data,
     set_aside,
     text_of,
 )
@@ -69,7 +68,7 @@ def main() -> None:
     module.run_command(["systemctl", "start", UNIT])
     if failure := wait_until_working(module, is_worker=False):
         module.run_command(["systemctl", "stop", UNIT], check_rc=True)
-        _put_back(aside, data_dir)
+        put_back(aside, data_dir)
         module.fail_json(failure)
     module.exit_json(
         changed=True,
@@ -79,7 +78,6 @@ def main() -> None:
             f"{answer['lost']}; as skipped: {answer['not_launched'] + answer['skipped']}. "
             "The users and API tokens of the backup now apply."
         ),
-        old_data=list(map(str, old_data(data_dir))),
     )
 
 
@@ -94,7 +92,7 @@ def _replace_data(module: AnsibleModule, data_dir: Path) -> tuple[dict[str, Any]
             (data_dir / "restoring").touch(mode=0o600)
         return _restore(module, data_dir), aside
     except (OSError, RuntimeError):
-        _put_back(aside, data_dir)
+        put_back(aside, data_dir)
         raise
 
 
@@ -128,14 +126,22 @@ def _restore(module: AnsibleModule, target: Path, *options: str) -> dict[str, An
     return dict(json.loads(output))
 
 
-def _put_back(aside: Path | None, data_dir: Path) -> None:
+def put_back(aside: Path | None, data_dir: Path) -> None:
     with as_owner_of(data_dir):
         for name in NODE_FILES:
             delete(data_dir / name)
         if aside is not None:
-            for path in aside.iterdir():
-                path.rename(data_dir / path.name)
-            aside.rmdir()
+            _merge(aside, data_dir)
+
+
+def _merge(source: Path, target: Path) -> None:
+    """Move a directory's entries. Both can have `runs`, because those of autonomous jobs stay."""
+    for path in source.iterdir():
+        if path.is_dir() and not path.is_symlink() and (target / path.name).is_dir():
+            _merge(path, target / path.name)
+        else:
+            path.rename(target / path.name)
+    source.rmdir()
 
 
 def terms_in(commands: list[str]) -> dict[str, dict[str, Any]]:

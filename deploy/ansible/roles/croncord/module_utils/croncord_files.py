@@ -23,13 +23,17 @@ if sys.version_info >= (3, 11):  # noqa: UP036 - see the first import
 UNIT_FILE = Path("/etc/systemd/system/croncord.service")
 NODE_FILES = (
     *("ledger", "logs", "audit", "sources", "age", "introduced", "reserve", "admin.token"),
-    *("address", "tls", "runs", "agent.journal", "agent.new", "worker.key", "ca.pem"),
+    *("address", "tls", "agent.journal", "agent.new", "worker.key", "ca.pem"),
     *("cluster-ca.pem", "node.json", "vault.json", "restoring"),
-    *("autonomous.journal", "autonomous.new", "autonomous.damaged", "autonomous.refused"),
     # These come last, so that the directory still counts as used if a move is interrupted.
     *("raft", "cluster.json", "removed.json", "cluster.secret"),
 )
-"""As in croncord/config/data_files.py. The other entries belong to the host or to the jobs."""
+"""Those that `--replace-data` moves, as in croncord/config/data_files.py."""
+RUN_FILES = (
+    "runs",
+    *("autonomous.journal", "autonomous.new", "autonomous.damaged", "autonomous.refused"),
+)
+"""What the host has started and not yet reported. A node that is restored or joins again needs them."""
 
 
 def need_toml(module: AnsibleModule) -> None:
@@ -129,15 +133,17 @@ def is_in_use(data_dir: Path) -> bool:
 def set_aside(data_dir: Path, keep: tuple[str, ...] = ()) -> Path | None:
     """Move the node's files into a new subdirectory, which also works on a mount point.
 
-    The files in `keep` are copied instead.
+    The files in `keep` are copied instead. This includes `RUN_FILES`, so it is only for an
+    uninstallation, and for releases without autonomous jobs.
     """
-    if not any(os.path.lexists(data_dir / name) for name in NODE_FILES):
+    names = (*RUN_FILES, *NODE_FILES)
+    if not any(os.path.lexists(data_dir / name) for name in names):
         return None
     target = data_dir / f"replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     with as_owner_of(data_dir):
         target.mkdir(mode=0o700)
         copy_entries(keep, data_dir, target)
-        for name in NODE_FILES:
+        for name in names:
             if name not in keep and os.path.lexists(data_dir / name):
                 (data_dir / name).rename(target / name)
     return target

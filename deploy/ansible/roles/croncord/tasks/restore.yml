@@ -54,6 +54,19 @@
   changed_when: false
   check_mode: false
 
+- name: Read the release of the workers
+  ansible.builtin.command:
+    argv: "{{ croncord_found.program + ['--version'] }}"
+  register: croncord_worker_release
+  changed_when: false
+  check_mode: false
+  when: croncord_found.was == 'worker'
+
+# A worker runs its autonomous jobs until it joins again. Before 0.7, it then forgets them, and could repeat a run.
+- name: Choose the nodes that must stop
+  ansible.builtin.set_fact:
+    croncord_must_stop: "{{ croncord_found.was != 'worker' or croncord_worker_release.stdout is search(' 0[.][0-6][.]') }}"
+
 - name: Restore the first member
   vars:
     croncord_upload: "/var/lib/ansible-croncord-restore"
@@ -86,13 +99,14 @@
       register: croncord_rehearsal
       when: inventory_hostname == croncord_first
 
-    - name: Stop every node of the old cluster
+    - name: Stop the members of the old cluster
       ansible.builtin.systemd_service:
         name: croncord.service
         state: stopped
       register: croncord_stopped
       ignore_errors: true
       ignore_unreachable: true
+      when: croncord_must_stop
 
     - name: Restore the backup and start the node
       croncord_restore:
@@ -104,7 +118,11 @@
       ignore_errors: true
       when:
         - inventory_hostname == croncord_first and not ansible_check_mode
-        - ansible_play_batch | map('extract', hostvars, 'croncord_stopped') | rejectattr('state', 'defined') | list | length == 0
+        - croncord_stops | rejectattr('state', 'defined') | list | length == 0
+      vars:
+        croncord_stops: >-
+          {{ ansible_play_batch | map('extract', hostvars) | selectattr('croncord_must_stop')
+             | map(attribute='croncord_stopped') | list }}
   always:
     - name: Remove the copy of the backup
       ansible.builtin.file:
@@ -142,7 +160,7 @@
         replace: true
         seconds: "{{ croncord_ready_seconds }}"
       register: croncord_token_look
-      failed_when: false  # the other hosts are still stopped
+      failed_when: false  # the other hosts have yet to join
       no_log: true
 
     - name: Save the new admin token on the control node
@@ -163,22 +181,19 @@
 - name: Add the other hosts to the restored cluster
   when: inventory_hostname != croncord_first and not ansible_check_mode
   block:
-    - name: Move the old data aside
-      croncord_data:
-        data_dir: "{{ croncord_data_dir }}"
-        config_dir: "{{ croncord_config_dir }}"
-        state: aside
-      register: croncord_set_aside
-
     - name: Join the restored cluster
       ansible.builtin.import_tasks: join.yml
       vars:
         croncord_before: "{{ hostvars[croncord_first].croncord_restored.terms[croncord_name] | default({}) }}"
+        # With --replace-data, a node forgets the CA that is not named again.
+        croncord_ca_option: >-
+          {{ ['--tls-ca', croncord_found.settings.tls_ca]
+             if 'tls_ca' in croncord_found.settings and not croncord_cluster.has_auto_tls else [] }}
         croncord_joining:
           needs_token: true
           is_new: true
           program: "{{ croncord_found.program }}"
-          options: [--name, "{{ croncord_name }}"]
+          options: "{{ ['--name', croncord_name, '--replace-data'] + croncord_ca_option }}"
           contact: "{{ hostvars[croncord_first].croncord_host }}"
           terms:
             name: "{{ croncord_name }}"
@@ -192,7 +207,10 @@
       ansible.builtin.fail:
         msg: >-
           The restored cluster is running on {{ croncord_first }}, but this host has not joined it. Correct the error
-          above, then run site.yml. The old data is in {{ croncord_set_aside.old_data | default([croncord_data_dir]) | last }}.
+          above. Run `croncord cluster join-token --name {{ croncord_name }} --format join
+          {{- ' --role worker' if croncord_found.was == 'worker' else '' }}` on {{ croncord_first }}, and the printed command
+          with --replace-data on this host. Then run site.yml.
+          {{- ' Until then, do not start or reboot this host: it could run the old cluster.' if croncord_must_stop else '' }}
 
 - name: Inspect the restored cluster, which may have the CA of the backup
   ansible.builtin.import_tasks: look.yml
@@ -209,7 +227,7 @@
   ansible.builtin.debug:
     msg: >-
       Old data, which can include the cluster secret and the admin token, remains in
-      {{ croncord_set_aside.old_data | default(croncord_restored.old_data) | join(', ') or 'no directory' }}.
+      {{ croncord_found.old_data | join(', ') or 'no directory' }}.
       Delete it when you no longer need it{{ ', as well as the file in --old-secret-file'
       if inventory_hostname == croncord_first and croncord_restore_options | join is search('--old-secret-file') else '' }}.
   when: not ansible_check_mode
