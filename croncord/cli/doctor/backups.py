@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.cli.format import span
-from croncord.domain.health import HealthCheck
+from croncord.domain.health import HealthCheck, named
 from croncord.operations.nodes import NodeView
 
 _CHECK: Final = "backup age"
@@ -15,8 +15,13 @@ _ADVICE: Final = "Backups need a quorum and a writable backup_dir. See `croncord
 
 
 def backup_checks(nodes: Sequence[NodeView], now: datetime) -> list[HealthCheck]:
-    """Return the age of the newest backup; empty for a release without automatic backups."""
-    times = [(datetime.fromisoformat(it.backup_at), it.name) for it in nodes if it.backup_at]
+    """Return the age of the newest reachable backup; empty for a release without automatic ones."""
+    reachable = [it for it in nodes if it.state != "down"]
+    times = [(datetime.fromisoformat(it.backup_at), it.name) for it in reachable if it.backup_at]
+    if not times and (down := [it.name for it in nodes if it.backup_at]):
+        message = f"the only automatic backups are on unreachable members: {named(down)}"
+        advice = "Bring one of them back, or copy the newest file from its backup_dir."
+        return [HealthCheck(_CHECK, "warning", message, advice)]
     if not times:
         return _without_backup([it for it in nodes if it.keeps_backups is not None])
     at, name = max(times)

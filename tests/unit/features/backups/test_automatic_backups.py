@@ -190,16 +190,29 @@ async def test_an_empty_cluster_beside_own_backups_with_jobs_is_a_problem(member
     [(True, 600, ["warning"]), (True, 5, ["ok"]), (False, 600, ["ok"]), (None, 600, [])],
 )
 def test_doctor_says_that_there_is_no_backup(is_on, uptime, verdicts):
-    node = SimpleNamespace(backup_at=None, keeps_backups=is_on, uptime_seconds=uptime)
+    node = SimpleNamespace(state="up", backup_at=None, keeps_backups=is_on, uptime_seconds=uptime)
     assert [it.verdict for it in backup_checks([node], NOON)] == verdicts
 
 
 @pytest.mark.parametrize(("days", "verdict"), [(1, "ok"), (3, "warning")])
 def test_doctor_judges_the_age_of_the_newest_backup(days, verdict):
     times = {"n1": "2001-01-01T00:00:00Z", "n2": NOON.isoformat(), "n3": None}
-    nodes = [SimpleNamespace(name=name, backup_at=at) for name, at in times.items()]
+    nodes = [SimpleNamespace(name=name, state="up", backup_at=at) for name, at in times.items()]
     (check,) = backup_checks(nodes, NOON + timedelta(days=days))
     assert (check.verdict, check.message.endswith("old, on n2")) == (verdict, True)
+
+
+@pytest.mark.parametrize(
+    ("own", "message"),
+    [(None, "are on unreachable members: n2"), ("2001-01-01T00:00:00Z", "old, on n1")],
+)
+def test_doctor_does_not_count_a_backup_on_an_unreachable_member(own, message):
+    nodes = [
+        SimpleNamespace(name="n1", state="up", backup_at=own),
+        SimpleNamespace(name="n2", state="down", backup_at=NOON.isoformat()),
+    ]
+    (check,) = backup_checks(nodes, NOON)
+    assert (check.verdict, check.message.endswith(message)) == ("warning", True)
 
 
 @pytest.mark.full
