@@ -23,11 +23,13 @@ from croncord.cli.quiet import add_quiet_options, require_rule
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.feature_level import Rule
+from croncord.domain.health import named
 from croncord.errors import ConfigError, Invalid, NotFound
 from croncord.operations import problems as ops
 from croncord.operations.failures import FailureReport, FailuresQuery
 
 _LIST = "`croncord problem list` shows what is open now."
+_JOBS_NAMED = 30
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -253,17 +255,27 @@ def _print_problems(found: ops.OpenProblemPage) -> None:
     now = datetime.now(UTC)
     if not found.items:
         echo("No open problems.")
+    consequences: dict[str, list[ops.OpenProblem]] = {it.key: [] for it in found.items}
+    causes: list[ops.OpenProblem] = []
     for it in found.items:
-        heading = fmt.printable(f"{it.name} {it.summary}")
-        echo(heading if it.acknowledged_at else paint(heading, "yellow"))
-        for line in _problem_details(it, now):
+        consequences.get(it.caused_by, causes).append(it)
+    for it in causes:
+        heading, caused = fmt.printable(f"{it.name} {it.summary}"), consequences[it.key]
+        is_acknowledged = all(each.acknowledged_at for each in (it, *caused))
+        echo(heading if is_acknowledged else paint(heading, "yellow"))
+        for line in _problem_details(it, caused, now):
             echo(f"  {fmt.cell(line)}")
 
 
-def _problem_details(problem: ops.OpenProblem, now: datetime) -> Iterator[str]:
+def _problem_details(
+    problem: ops.OpenProblem, consequences: Sequence[ops.OpenProblem], now: datetime
+) -> Iterator[str]:
     """Yield the lines below a problem's heading."""
     if problem.detail:
         yield problem.detail
+    if jobs := sorted({it.name for it in consequences}):
+        yield f"This affects {fmt.plural(len(jobs), 'job')}: {named(jobs, shown=_JOBS_NAMED)}"
+        yield f"For the problems of one job: croncord problem list --job {shlex.quote(jobs[0])}"
     facts = [problem.key]
     if problem.since:
         facts.append(f"began {fmt.when(problem.since, now)}")

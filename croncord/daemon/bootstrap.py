@@ -27,6 +27,7 @@ from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
 from croncord.net.addresses import listen_hosts, split_address
 from croncord.schedule import tzdata_version
 from croncord.state.auth.tokens import PutToken
+from croncord.state.cluster.awaited import BY_RECOVER
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.settings import InitCluster
 from croncord.state.command import Command
@@ -262,7 +263,7 @@ class NodeRegistration:
             )
             found.append(PutToken(at=now, by=by, token=token))
         found += [
-            RemoveNode(at=now, by=by, name=name, force=True)
+            RemoveNode(at=now, by=BY_RECOVER, name=name, force=True)
             for name in self._lost
             if name in state.nodes
         ]

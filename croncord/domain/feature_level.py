@@ -167,6 +167,7 @@ class Rule(Enum):
     LATENESS_LASTS = 7, "A pause or a restore neither ends lateness nor restarts its timer"
     FAILURES_OF_SAME_WORK = 7, "`notify.after_failures` counts the failures of the same work"
     LASTING_CHECKS = 7, "A health check that keeps failing is an open problem"
+    AWAITED_NODES = 7, "A node that a restore or recovery has dropped can be removed"
     REPAIRING_MEMBERS = 7, "A run group recovers if any member has closed the last failure"
     NAMED_CHANGES = 7, "A message says whether a failure has another error or has spread"
     OPSGENIE_EXPIRY = 7, "A channel that ends with Opsgenie is an open problem"

@@ -14,6 +14,8 @@ from croncord.domain.health import DROPPING_LOGS, HealthCheck
 
 CALM: Final = timedelta(minutes=5)
 """How long a measurement has to pass before its problem ends. It also outlasts a node's start."""
+AWAITED: Final = "awaited nodes"
+"""The check for the nodes that have not returned since a restore or `cluster recover`."""
 _MINUTE: Final = timedelta(minutes=1)
 
 
@@ -102,6 +104,17 @@ LASTING: Final[Mapping[str, Lasting]] = MappingProxyType(
             advice="croncord node list",
             calm=timedelta(),
             counts_gaps=True,
+        ),
+        AWAITED: Lasting(
+            kind="awaited_nodes",
+            after=timedelta(),
+            label="Not returned",
+            name="{}",
+            summary="not returned",
+            ended="returned or got removed",
+            scope="cluster",
+            advice="croncord node list",
+            calm=timedelta(),
         ),
         "clocks": Lasting(
             kind="clock_skew",

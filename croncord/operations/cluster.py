@@ -3,7 +3,7 @@
 from croncord.domain.health import Health, HealthCheck
 from croncord.domain.model import Retention, Value
 from croncord.operations import INDEFINITELY, Input, Operation, QuietBody, ReadInput, Time, View
-from croncord.operations.nodes import NodeView
+from croncord.operations.nodes import AwaitedNode, NodeView
 
 
 class LabelLimits(Value, frozen=True, kw_only=True):
@@ -193,6 +193,8 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     """Overdue runs that no node can take or that their node does not start, a hundred at most."""
     delay: ClusterDelay
     nodes: list[NodeView]
+    awaited_nodes: tuple[AwaitedNode, ...] = ()
+    """The nodes that have not returned since a restore or `cluster recover`."""
     version: str
     level: LevelView
     elsewhere: Elsewhere | None

@@ -15,7 +15,7 @@ import msgspec
 from croncord.domain.divergence import superseded_check
 from croncord.domain.feature_level import Rule
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
-from croncord.operations.check_table import LASTING
+from croncord.operations.check_table import AWAITED, LASTING
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
 from croncord.protocol.capability_faults import FAULT_CHECKS, MOUNTS
@@ -90,7 +90,8 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     """Return the title and the detail of the cluster's health, which name its worst problem."""
     nodes = [node for node in cluster.nodes if is_expected(node)]
     down = [node.name for node in nodes if node.state == "down"]
-    up = f"{len(nodes) - len(down)} of {plural(len(nodes), 'node')} up"
+    awaited = [node.name for node in cluster.awaited_nodes]
+    up = f"{len(nodes) - len(down)} of {plural(len(nodes) + len(awaited), 'node')} up"
     if not has_leader(cluster):
         summary = next(check.message for check in checks if check.check == "quorum")
         return _without_a_leader(cluster, summary, up)
@@ -104,7 +105,10 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
         else "cannot tolerate a node failure"
     )
     if down:
-        return _down_title(down), f"{leads}, {tolerates}"
+        return _nodes_title(down, "is down", "are down"), f"{leads}, {tolerates}"
+    if awaited:
+        title = _nodes_title(awaited, "has not returned", "have not returned")
+        return title, f"{leads}, {tolerates}"
     # The `spare` check warns of a single voter, for example, but such a cluster is still healthy.
     problems = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
     if not problems:
@@ -115,9 +119,9 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     return _problem_title(cluster, worst), f"{worst.message}{more}; {leads}, {tolerates}"
 
 
-def _down_title(names: Sequence[str]) -> str:
+def _nodes_title(names: Sequence[str], of_one: str, of_several: str) -> str:
     who = ", ".join(names) if len(names) <= NAMES_SHOWN else f"{len(names)} nodes"
-    return f"{who} {'is' if len(names) == 1 else 'are'} down"
+    return f"{who} {of_one if len(names) == 1 else of_several}"
 
 
 def _problem_title(cluster: ClusterFacts, worst: HealthCheck) -> str:
@@ -177,7 +181,8 @@ def results(cluster: ClusterFacts) -> Iterator[Result]:
     present = [node for node in nodes if node.state != "down"]
     yield from map(Result, (_quorum(cluster), _spare(cluster), *_pause(cluster)))
     waits_for_mounts = any(it.check == MOUNTS for node in present for it in node.checks)
-    all_up = "every node is reachable" + ("" if waits_for_mounts else " and accepts runs")
+    which = "every node that has joined" if cluster.awaited_nodes else "every node"
+    all_up = f"{which} is reachable" + ("" if waits_for_mounts else " and accepts runs")
     for check, found, ok_message in (
         ("nodes", _up(nodes, can_remove=has_leader(cluster)), all_up),
         ("clocks", _clocks(present), f"no clock is more than {CLOCK_WARNING_MS} ms off"),
@@ -191,6 +196,7 @@ def results(cluster: ClusterFacts) -> Iterator[Result]:
         ),
     ):
         yield from found or [Result(HealthCheck(check, "ok", ok_message))]
+    yield from _awaited(cluster)
     for run_check in (_ticks, _stranded, _delay, _jobs):
         yield from map(Result, run_check(cluster))
     yield from _own_checks(present)
@@ -332,6 +338,16 @@ def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[Result]:
             advice = "The node catches up automatically. If this persists, check its daemon log."
             found.append(Result(HealthCheck("nodes", "warning", summary, advice), [name]))
     return found
+
+
+def _awaited(cluster: ClusterFacts) -> Iterator[Result]:
+    for node in cluster.awaited_nodes:
+        summary = f"{node.name} has not returned since the {node.after}"
+        advice = (
+            f"To bring it back: {node.command}. "
+            f"If it is permanently gone: croncord node remove {shlex.quote(node.name)}"
+        )
+        yield Result(HealthCheck(AWAITED, "warning", summary, advice), [node.name])
 
 
 def _clocks(nodes: Sequence[NodeView]) -> list[Result]:

@@ -1,5 +1,6 @@
 """API operations for nodes."""
 
+import shlex
 from typing import Annotated, Literal
 
 import msgspec
@@ -155,10 +156,29 @@ class NodeView(View, frozen=True, kw_only=True):
     """The number of jobs that it starts itself, also without the cluster, and that you can see."""
 
 
+class AwaitedNode(View, frozen=True, kw_only=True):
+    """A node that has not joined again since a restore or `cluster recover`, and was not removed."""
+
+    name: str
+    after: Literal["restore", "recovery"]
+    since: Time
+    command: str
+    """Prints the command with which its host joins again."""
+    autonomous_jobs: int
+    """How many jobs it still starts by itself, if its host is running."""
+    adopted_entries: int
+
+
+def return_command(name: str) -> str:
+    return f"croncord cluster join-token --name {shlex.quote(name)}"
+
+
 class NodeList(View, frozen=True, kw_only=True):
     """A list of nodes."""
 
     items: list[NodeView]
+    awaited: tuple[AwaitedNode, ...] = ()
+    """The nodes that have not returned. The filters do not apply to them."""
 
 
 class NodeSecretsView(View, frozen=True, kw_only=True):

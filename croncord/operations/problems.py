@@ -70,6 +70,8 @@ class OpenProblem(View, frozen=True, kw_only=True):
     """Whether a channel has accepted a notification about it. Null if that is not recorded."""
     notification: str = ""
     """A sentence that says which channels were notified, and why the others were not."""
+    caused_by: str = ""
+    """The key of its only cause, if that is a problem about absent nodes in the same list."""
 
 
 class OpenProblemPage(View, frozen=True, kw_only=True):

@@ -15,6 +15,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.scheduler.admission import DOWN, Admission, Blocked, Requirements
+from croncord.state.cluster.awaited import awaited_nodes
 from croncord.state.state import ClusterState
 
 _CLAUSES_MAX: Final = 6
@@ -172,5 +173,7 @@ def _unknown_nodes(state: ClusterState, names: Sequence[str]) -> str:
     removals = [it for it in state.removed.values() if it.name == names[0]]
     if not removals:
         return f"{names[0]} is not in the cluster"
+    if names[0] in awaited_nodes(state):
+        return f"{names[0]} has not returned to the cluster"
     how = "left" if removals[-1].has_deregistered else "was removed from"
     return f"{names[0]} {how} the cluster at {when(removals[-1].at.replace(microsecond=0))}"

@@ -24,6 +24,7 @@ from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run, tick_run_id
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.cluster.awaited import BY_RESTORE
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.delegations.expecting import owners_at
@@ -49,7 +50,7 @@ from croncord.state.tables.recent_runs import RECENT_KEPT
 from croncord.state.waiting.date_results import DATES, forget_results
 from croncord.text.timestamps import iso_utc
 
-BY = "restore"
+BY = BY_RESTORE
 FENCE_STEP = 2**32
 """More runs than the old cluster can have started since the backup: fencing tokens must not
 repeat."""
@@ -343,7 +344,9 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
     """Set the cluster's new identity and members, and permanently ban the old disks."""
     for node in state.nodes.values():
         if node.disk:
-            state.removed[node.disk] = removal_record(state, node, beginning.at, BY)
+            # An ephemeral worker is not expected back, so it counts as having left by itself.
+            by = f"node:{node.name}" if node.ephemeral_seconds else BY
+            state.removed[node.disk] = removal_record(state, node, beginning.at, by)
     reservations = {node.name: node.only_for for node in state.nodes.values()}
     ephemeral = [it.name for it in state.nodes.values() if it.ephemeral_seconds]
     state.nodes.clear()

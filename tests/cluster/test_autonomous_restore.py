@@ -99,5 +99,6 @@ def test_a_recovery_keeps_the_runs_of_the_survivors(tmp_path):
         for node in (member, worker):
             wait_for_start(node)
             wait_for(partial(are_recorded, node, starts(node)), what=f"the results of {node.name}")
+        assert [it["name"] for it in member.get("/api/v1/nodes")["awaited"]] == [lost.name]
         cli(member, "job", "edit", lost.name, "--node", member.name)
         wait_for_start(lost)

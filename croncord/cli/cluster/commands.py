@@ -11,7 +11,7 @@ from croncord.cli.cluster.health import print_checks, print_health_summary
 from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
 from croncord.cli.cluster.node_trust import add_require_node_keys
-from croncord.cli.cluster.nodes import print_nodes
+from croncord.cli.cluster.nodes import awaited_lines, print_nodes
 from croncord.cli.cluster.retention import add_retention
 from croncord.cli.output import Column, echo, note, print_fields, print_json, print_table
 from croncord.cli.parser import (
@@ -205,6 +205,8 @@ async def show_status(client: Transport, args: argparse.Namespace) -> int:
         print_catch_up(cluster.catch_up)
         echo()
         _print_some_nodes(cluster)
+        for line in awaited_lines(cluster.awaited_nodes):
+            echo(line)
     if not has_leader(cluster):
         return NoLeader.exit_code
     return 1 if health.is_losing_work else 0

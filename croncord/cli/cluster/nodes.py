@@ -3,6 +3,7 @@
 import argparse
 import contextlib
 import shlex
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any, get_args
 
@@ -30,6 +31,7 @@ from croncord.operations.nodes import (
     LIST_NODES,
     REMOVE_NODE,
     SET_LOG_LEVEL,
+    AwaitedNode,
     CurrentRole,
     LogLevelChange,
     NodeRef,
@@ -146,6 +148,21 @@ async def list_nodes(client: Transport, args: argparse.Namespace) -> None:
     else:
         empty = "There are no nodes yet." if query == NodesQuery() else "No nodes match."
         print_nodes(reply.value.items, empty)
+        for line in awaited_lines(reply.value.awaited):
+            note(line)  # a script that searches the table must not take them for present
+
+
+def awaited_lines(nodes: Sequence[AwaitedNode]) -> Iterator[str]:
+    """List the nodes that have not returned, each with the command that brings it back."""
+    if not nodes:
+        return
+    yield ""
+    yield f"{fmt.plural(len(nodes), 'node')} {'has' if len(nodes) == 1 else 'have'} not returned:"
+    width = max(len(it.name) for it in nodes)
+    for it in nodes:
+        yield fmt.printable(f"  {it.name:<{width}}  {it.command}")
+    yield "Each command prints the one to run on that host."
+    yield "If a node is permanently gone: croncord node remove NAME"
 
 
 def print_nodes(nodes: list[NodeView], empty: str = "") -> None:
@@ -299,7 +316,8 @@ async def remove_node(client: Transport, args: argparse.Namespace) -> None:
 
 async def _remove(client: Transport, removal: NodeRemoval) -> None:
     """Remove a node, and warn if that leaves cron jobs or timers without a scheduler."""
-    nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
+    listed = (await client.call(LIST_NODES, NodesQuery())).value
+    nodes: list[NodeView | AwaitedNode] = [*listed.items, *listed.awaited]
     if any(it.autonomous_jobs for it in nodes if it.name == removal.name):
         note(f"warning: {STOP_THE_HOST}")
     await client.call(REMOVE_NODE, removal)

@@ -14,6 +14,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.worker_token import cannot_revoke
 from croncord.service.implements import implements
+from croncord.state.cluster.awaited import awaited_nodes
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 
@@ -46,7 +47,8 @@ class MembershipService:
     async def _propose_removal(self, caller: Caller, given: NodeRemoval) -> None:
         state = self._state_client.state
         name, replica = given.name, self._state_client.replica
-        if name not in state.nodes and name not in replica.status().members:
+        node = state.nodes.get(name) or awaited_nodes(state).get(name)
+        if node is None and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
             if any(removed.name == name for removed in state.removed.values()):
                 hint = (
@@ -55,8 +57,8 @@ class MembershipService:
                 )
             raise NotFound(f"node {name[:128]!r} not found", hint=hint)
         self._check_quorum_without(name)
-        if name in state.nodes:
-            if given.revoke_token and state.nodes[name].join_token == WORKER_TOKEN_ID:
+        if node is not None:
+            if given.revoke_token and node.join_token == WORKER_TOKEN_ID:
                 raise cannot_revoke()
             await self._state_client.propose(
                 lambda at: RemoveNode(

@@ -15,12 +15,13 @@ from croncord.clock import to_milliseconds
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import Elsewhere
-from croncord.operations.nodes import NodeView, Space
+from croncord.operations.nodes import AwaitedNode, NodeView, Space, return_command
 from croncord.protocol.capability_faults import fault_checks
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import StateClient
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.cluster.awaited import BY_RESTORE, awaited_nodes
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.cluster.workers import identity_of
 from croncord.state.port import ReplicaStatus
@@ -89,6 +90,21 @@ class NodeWatch:
 
     def view(self, name: str) -> NodeView | None:
         return next(iter(self.views(lambda node: node.name == name)), None)
+
+    def awaited(self) -> list[AwaitedNode]:
+        """Return the nodes that have not returned, sorted by name."""
+        state = self._state_client.state
+        return [
+            AwaitedNode(
+                name=name,
+                after="restore" if record.by == BY_RESTORE else "recovery",
+                since=iso_utc(record.at),
+                command=return_command(name),
+                autonomous_jobs=len(state.delegations.of_node(name)),
+                adopted_entries=self._adopted_entries()[name],
+            )
+            for name, record in awaited_nodes(state).items()
+        ]
 
     def elsewhere(self) -> Elsewhere | None:
         """Return a peer that reports a leader, if this node has none."""

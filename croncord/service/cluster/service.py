@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import msgspec
 
@@ -33,6 +33,7 @@ from croncord.operations.nodes import (
     LIST_NODES,
     SET_LOG_LEVEL,
     UNDRAIN_NODE,
+    AwaitedNode,
     LogLevelChange,
     NodeList,
     NodeQuery,
@@ -65,6 +66,7 @@ from croncord.text.timestamps import iso_or_none
 LAG_MAX = 1000
 """Maximum lag in Raft log entries at which a node still counts as caught up."""
 _DRAIN_BATCH_SIZE = 32
+_View = TypeVar("_View", NodeView, AwaitedNode)
 
 
 def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
@@ -170,6 +172,7 @@ class ClusterService:
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
             nodes=self._as_seen_by(caller, self._watch.views()),
+            awaited_nodes=self._awaited(caller),
             version=__version__,
             level=level_view(state),
             elsewhere=self._watch.elsewhere(),
@@ -177,7 +180,10 @@ class ClusterService:
             superseded_by=_superseded_by(status),
         )
 
-    def _as_seen_by(self, caller: Caller | None, nodes: list[NodeView]) -> list[NodeView]:
+    def _awaited(self, caller: Caller | None) -> tuple[AwaitedNode, ...]:
+        return tuple(self._as_seen_by(caller, self._watch.awaited()))
+
+    def _as_seen_by(self, caller: Caller | None, nodes: list[_View]) -> list[_View]:
         """Count only the autonomous jobs that the caller can see. All callers share the views."""
         if caller is None or sees_all(caller):
             return nodes
@@ -197,7 +203,7 @@ class ClusterService:
     async def list_nodes(self, caller: Caller, given: NodesQuery) -> NodeList:
         wanted = NodeFilter(given.state, given.role, given.label, given.version, given.q)
         nodes = await self.nodes(wanted, stale=bool(given.stale))
-        return NodeList(items=self._as_seen_by(caller, nodes))
+        return NodeList(items=self._as_seen_by(caller, nodes), awaited=self._awaited(caller))
 
     @implements(GET_NODE)
     async def get_node(self, caller: Caller, given: NodeQuery) -> NodeView:
@@ -207,11 +213,12 @@ class ClusterService:
     async def node(self, name: str, *, stale: bool = False) -> NodeView:
         await self._state_client.read(stale=stale)
         found = self._watch.view(name)
-        if found is None:
-            raise NotFound(
-                f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
-            )
-        return found
+        if found is not None:
+            return found
+        hint = "List nodes with `croncord node list`."
+        if awaited := next((it for it in self._watch.awaited() if it.name == name), None):
+            hint = f"It has not returned since the {awaited.after}. Run `{awaited.command}`."
+        raise NotFound(f"node {name[:128]!r} not found", hint=hint)
 
     @implements(DRAIN_NODE)
     async def drain(self, caller: Caller, given: NodeRef) -> NodeView:

@@ -9,13 +9,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.divergence import CHECK as CONSISTENCY
-from croncord.domain.health import HealthCheck
+from croncord.domain.health import NAMES_SHOWN, HealthCheck, named
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import ClusterProblem
 from croncord.domain.runs.lifecycle import Reason
-from croncord.operations.check_table import LASTING, Lasting
+from croncord.operations.check_table import AWAITED, LASTING, Lasting
 from croncord.operations.cluster import ClusterFacts, StrandedRun
 from croncord.operations.health_checks import Result, disk_percent, results
+from croncord.operations.nodes import AwaitedNode
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from croncord.state.notifications.node_alerts import open_outages, unreported_nodes
@@ -64,6 +65,9 @@ class Faults:
             self._undecided.add(LASTING[CONSISTENCY].kind)
         self._add_failed_checks()
         self._add_jobs()
+        if cluster.awaited_nodes:
+            problem = _awaited_problem(cluster.awaited_nodes)
+            self.found[problem.key] = problem
 
     def may_remain(self, problem: ClusterProblem) -> bool:
         """Whether there is no evidence that an open problem has ended, as when its node is down."""
@@ -142,6 +146,21 @@ def _problem(rule: Lasting, node: str, check: HealthCheck) -> ClusterProblem:
         detail="" if rule.is_private else check.message,
         advice=rule.advice,
         subjects=(node,) if node else (),
+    )
+
+
+def _awaited_problem(nodes: Sequence[AwaitedNode]) -> ClusterProblem:
+    rule, names = LASTING[AWAITED], [it.name for it in nodes]
+    noun, verb = ("node", "has") if len(nodes) == 1 else ("nodes", "have")
+    events = " and the ".join(sorted({it.after for it in nodes}))
+    commands = "; ".join(it.command for it in nodes[:NAMES_SHOWN])
+    return ClusterProblem(
+        key=rule.kind,
+        name=rule.name.format(f"{noun} {named(names)}"),
+        summary=f"{verb} {rule.summary} since the {events}",
+        detail="Join each host again, or remove the node if it is permanently gone.",
+        advice=commands if len(nodes) <= NAMES_SHOWN else rule.advice,
+        subjects=tuple(names),
     )
 
 

@@ -9,7 +9,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.protocol.ports import RunHistory
 from croncord.scheduler.admission import Admission, Requirements
-from croncord.service.problems.kinds import KINDS
+from croncord.service.problems.kinds import KINDS, OUTAGE_KINDS
 from croncord.service.problems.problem import Problem
 from croncord.service.runs.failures import CurrentFailure
 from croncord.state.state import ClusterState
@@ -60,8 +60,8 @@ async def group_problems(
     failures: Sequence[CurrentFailure],
 ) -> list[ProblemRow]:
     """Return the rows, worst first. `failures` stand for the problems of the kind `failure`."""
-    outages = _Outages(state, history, [it for it in problems if it.kind == "nodes"])
-    others = [it for it in problems if it.kind not in ("nodes", "failure")]
+    outages = _Outages(state, history, [it for it in problems if it.kind in OUTAGE_KINDS])
+    others = [it for it in problems if it.kind not in (*OUTAGE_KINDS, "failure")]
     late_heartbeats = {
         it.job_id: ProblemRow(it.key, it) for it in others if _is_late_heartbeat(state, it)
     }
@@ -90,6 +90,19 @@ async def group_problems(
         else:
             row.consequences.append(problem)
     return sorted(rows, key=_severity)
+
+
+def outages_of_problems(rows: Iterable[ProblemRow]) -> dict[str, str]:
+    """Return the key of the outage by the key of each problem that has no other cause."""
+    explained: dict[str, str] = {}
+    failing_otherwise: set[str] = set()
+    for row in rows:
+        failures = [f"failure/{it.job.id}" for it in row.failures]
+        if row.lead and row.lead.kind in OUTAGE_KINDS:
+            explained |= dict.fromkeys([*failures, *(it.key for it in row.consequences)], row.id)
+        else:
+            failing_otherwise.update(failures)
+    return {key: outage for key, outage in explained.items() if key not in failing_otherwise}
 
 
 def _is_late_heartbeat(state: ClusterState, problem: Problem) -> bool:
@@ -123,9 +136,9 @@ class _Outages:
 
     def row_of_problem(self, problem: Problem) -> ProblemRow | None:
         job = self._state.jobs.get(problem.job_id)
-        if not self.rows or job is None or problem.kind not in _NEED_A_NODE:
+        if not self.rows or job is None:
             return None
-        nodes = self._eligible(job)
+        nodes = self._eligible(job) if problem.kind in _NEED_A_NODE else problem.nodes
         if nodes and all(it in self._by_node for it in nodes):
             return self._by_node[nodes[0]]
         return None
@@ -135,7 +148,7 @@ class _Outages:
         run, silence = failure.run, failure.entry.silence
         if silence:
             return [silence.node]
-        if run.reason not in (Reason.NODE_DOWN, Reason.UNREPORTED):
+        if run.reason not in (Reason.NODE_DOWN, Reason.UNREPORTED, Reason.NO_TARGET):
             return []
         if run.target:
             return [run.target]
@@ -144,5 +157,8 @@ class _Outages:
             return [record.node] if record and record.node else []
         return self._eligible(failure.job)
 
-    def _eligible(self, job: Job) -> list[str]:
-        return [it.name for it in self._admission.eligible(Requirements.of(self._state, job))]
+    def _eligible(self, job: Job) -> Sequence[str]:
+        """Return the nodes that can run the job, or else those that it names and that are gone."""
+        nodes = self._admission.eligible(Requirements.of(self._state, job))
+        gone = [it for it in job.spec.target.nodes if it not in self._state.nodes]
+        return [it.name for it in nodes] or gone

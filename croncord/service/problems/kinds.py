@@ -18,7 +18,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Notification
 from croncord.domain.notifications.text import is_about_abandoned_entry
-from croncord.operations.check_table import LASTING, Lasting
+from croncord.operations.check_table import AWAITED, LASTING, Lasting
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
@@ -32,6 +32,10 @@ from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_fro
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
+
+AWAITED_KIND: Final = LASTING[AWAITED].kind
+OUTAGE_KINDS: Final = ("nodes", AWAITED_KIND)
+"""The kinds that are about absent nodes, and so can be the cause of other problems."""
 
 
 def _nodes(state: ClusterState, _now: datetime) -> Iterator[Problem]:
@@ -173,6 +177,7 @@ def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem
         advice=f"croncord discover release {options}",
         path=_job_path(state, job.id),
         job_id=job.id,
+        nodes=() if node in state.nodes else (node,),
         silent_because="a change by a user sends no alert",
     )
 
@@ -225,6 +230,8 @@ def _lasting(alert: Notification) -> Problem:
     path = f"/jobs/{alert.job_id}" if alert.job_id else "/nodes"
     if problem.kind == LASTING["pause"].kind:
         path = "/cluster"
+    if problem.kind == AWAITED_KIND and alert.cluster_problem:
+        problem = msgspec.structs.replace(problem, nodes=alert.cluster_problem.subjects)
     silent = "it began before the upgrade" if is_from_before_upgrade(alert) else ""
     return msgspec.structs.replace(
         problem, cause="", path=path, job_id=alert.job_id, silent_because=silent

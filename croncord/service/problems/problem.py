@@ -33,7 +33,7 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     job_id: str = ""
     run_id: str = ""
     nodes: tuple[str, ...] = ()
-    """Those that are down, for the kind `nodes`."""
+    """The absent nodes that it is about."""
     since: datetime | None = None
     worsened_at: datetime | None = None
     """When it last spread to more work."""

@@ -12,6 +12,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.problems.grouping import ProblemRow, group_problems
 from croncord.service.problems.index import Problems
+from croncord.service.problems.kinds import OUTAGE_KINDS
 from croncord.service.runs.failures import CurrentFailure
 from croncord.state.failures.reading import failing_job_set
 from croncord.state.state import ClusterState
@@ -100,7 +101,7 @@ class ProblemRows:
         failures = await self._failures.current(caller, tags, job=job_id, stale=True)
         problems = [it for group in found.values() for it in group]
         if job_id:
-            problems = [it for it in problems if it.job_id == job_id or it.kind == "nodes"]
+            problems = [it for it in problems if it.job_id == job_id or it.kind in OUTAGE_KINDS]
         rows = await group_problems(self._state_client.state, self._history, problems, failures)
         if job_id:
             rows = [it for it in rows if it.failures or any(p.job_id for p in it.problems)]
@@ -125,7 +126,7 @@ def _stamp(state: ClusterState, caller: Caller, found: Problems) -> object:
     if not state.has(Rule.OPEN_FAILURES):
         return state.digest()
     # Other jobs decide what a limited caller may know of a cause, and which nodes a job needs.
-    if not sees_all(caller) or any(it.kind == "nodes" for it in found):
+    if not sees_all(caller) or any(it.kind in OUTAGE_KINDS for it in found):
         return state.failures.digest, state.definitions_stamp, state.nodes.digest
     late = [it.job_id for group in found if group.kind == "late" for it in found[group]]
     return state.failures.digest, [*map(state.jobs.get, (*failing_job_set(state), *late))]

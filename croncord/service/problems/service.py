@@ -25,10 +25,12 @@ from croncord.service.implements import implements
 from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import find_job
 from croncord.service.paging import Position, page_in_order
+from croncord.service.problems.grouping import outages_of_problems
 from croncord.service.problems.index import GROUPS, Problems
-from croncord.service.problems.kinds import KINDS, label_of
+from croncord.service.problems.kinds import KINDS, OUTAGE_KINDS, label_of
 from croncord.service.problems.notified import NotificationStatus
 from croncord.service.problems.problem import Problem
+from croncord.service.problems.rows import ProblemRows
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.failures.giving_up import is_given_up, would_give_up
@@ -45,10 +47,18 @@ class ProblemService:
         self._state_client = services.state_client
         self._failures = services.failures
         self._actions = services.get(FailureActions)
+        self._rows = services.get(ProblemRows)
 
     @implements(ops.LIST_PROBLEMS)
     async def list(self, caller: Caller, query: ops.ProblemsQuery) -> ops.OpenProblemPage:
-        return await self.page(caller, await self.find(caller, query), query.limit, query.cursor)
+        found = await self.find(caller, query)
+        page = await self.page(caller, found, query.limit, query.cursor)
+        if all(it.kind not in OUTAGE_KINDS for it in found):
+            return page
+        rows = await self._rows.of(caller, values_of(query.tag))
+        causes = outages_of_problems((*rows.open, *rows.acknowledged))
+        items = [replace(it, caused_by=causes.get(it.key, "")) for it in page.items]
+        return replace(page, items=items)
 
     async def find(self, caller: Caller, query: ops.ProblemsQuery) -> Problems:
         caller.require("viewer")
@@ -95,6 +105,7 @@ class ProblemService:
             may_rerun=False,
             is_notified=notified.is_notified,
             notification=notified.text,
+            caused_by="",
         )
         if job is None or problem.kind != "failure":
             return view

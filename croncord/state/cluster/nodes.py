@@ -17,6 +17,7 @@ from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.workers import as_admitted
 from croncord.state.audit import labels_text
+from croncord.state.cluster.awaited import awaited_nodes, stop_awaiting
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, node_events
@@ -255,7 +256,7 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
         """Remove a node that is down or idle, and record its disk as removed."""
         node = state.nodes.get(self.name)
         if node is None:
-            return refuse("not_found", f"no node named {self.name!r}")
+            return self._remove_awaited(state)
         if self.deregisters and not node.ephemeral_seconds:
             return refuse("forbidden", f"{node.name} is not an ephemeral worker")
         if self.deregisters and node.up and self.by != f"node:{node.name}":
@@ -269,6 +270,8 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
                 f"node {node.name} has active runs; drain it and wait for them to finish, or use --force",
                 before="the node has runs in hand; drain it and wait for them, or force it",
             )
+        if state.has(Rule.AWAITED_NODES):  # the host that it has replaced may still be running
+            stop_awaiting(state, node.name, self)
         del state.nodes[self.name]
         close_for_former_nodes(state, state.failures.of_node(node.name))
         ban_disk(state, node, self, has_deregistered=self.deregisters)
@@ -276,6 +279,16 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
         if self.revokes_token:
             state.join_tokens.pop(node.join_token, None)
         return Outcome(node)
+
+    def _remove_awaited(self, state: ClusterState) -> Outcome[Node]:
+        record = awaited_nodes(state).get(self.name)
+        if record is None or self.deregisters:
+            return refuse("not_found", f"no node named {self.name!r}")
+        stop_awaiting(state, self.name, self)
+        close_for_former_nodes(state, state.failures.of_node(self.name))
+        if self.revokes_token:
+            state.join_tokens.pop(record.join_token, None)
+        return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         details = []

@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.domain.health import HealthCheck
 from croncord.errors import Conflict, Invalid
 from croncord.operations import Input, ReadInput
+from croncord.operations.check_table import AWAITED
 from croncord.operations.cluster import PAUSE_EFFECT, ClusterPause, ClusterView
 from croncord.operations.health_checks import CLOCK_WARNING_MS, has_leader, voters_in
 from croncord.schedule import zone_info
@@ -25,6 +26,7 @@ _CHECKS: Final = frozenset(
     {
         "quorum",
         "nodes",
+        AWAITED,
         "clocks",
         "versions",
         "time zones",
@@ -98,6 +100,7 @@ class ClusterPage:
             CLUSTER_ALERTS.of(services.state_client.state).get("backup")
         )
         members_first = sorted(cluster.nodes, key=lambda it: it.role == "worker")
+        backups = (it.backup_at or "" for it in cluster.nodes if it.state != "down")
         page = sliced(members_first, request.query)
         context = {
             "cluster": cluster,
@@ -106,7 +109,7 @@ class ClusterPage:
             "failing": failing,
             "passing": [it for it in checks if it.verdict == "ok"],
             "clock_warning_ms": CLOCK_WARNING_MS,
-            "backup_at": max((it.backup_at or "" for it in cluster.nodes), default=""),
+            "backup_at": max(backups, default=""),
             "is_backup_failing": is_backup_failing,
             "nodes": page["items"],
             "pages": shown("/cluster", request.query, page),

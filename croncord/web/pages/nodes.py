@@ -116,6 +116,7 @@ class NodePages:
         nodes: list[NodeView] = [] if groups else page["items"]
         context = {
             "rows": await self._rows(caller, cluster, nodes, with_version=len(versions) > 1),
+            "awaited": cluster.awaited_nodes,
             "expiring": self._expiring_certificates(),
             "versions": versions,
             "join_tokens": await self._usable_join_tokens(caller, cluster),

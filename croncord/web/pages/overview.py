@@ -205,8 +205,9 @@ def _other_heading(
 
 def _nodes_up(cluster: ClusterView) -> str:
     nodes = [it for it in cluster.nodes if is_expected(it)]
-    up, total = sum(it.state != "down" for it in nodes), count(len(nodes), "node")
-    return f"{total} up" if up == len(nodes) else f"{up:,} of {total} up"
+    up, expected = sum(it.state != "down" for it in nodes), len(nodes) + len(cluster.awaited_nodes)
+    total = count(expected, "node")
+    return f"{total} up" if up == expected else f"{up:,} of {total} up"
 
 
 def _unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:

@@ -28,6 +28,8 @@ STATES = {
         "/problems",
         "/problems | menu crm-sync | press Details",
         "/problems?row=gone | see no longer listed",
+        "/problems | awaited db1 | go /problems | see This affects db1-dump and db1-sweep",
+        "/problems | awaited db1 | go /problems?row=awaited_nodes | see join-token --name db1",
     ],
     "GET /problems/acknowledge": ["/jobs/crm-sync | menu this failure | press Acknowledge with *"],
     "GET /failures": [
@@ -272,6 +274,8 @@ STATES = {
         "/nodes?label=rack",
         "/nodes | worker w1 | go /nodes | see Labels waiting for acceptance",
         "/nodes | worker w1 | go /nodes | press Accept labels: w1",
+        "/nodes | awaited db1 | go /nodes | see join-token --name db1",
+        "/nodes | awaited db1 | go /nodes | menu db1 | press Remove: db1",
     ],
     "GET /nodes/{name}/secrets": [
         "/nodes | menu n2 | press Remove: n2 | press Secrets that n2 has received"
@@ -279,6 +283,7 @@ STATES = {
     "GET /cluster": [
         "/cluster",
         "/cluster | menu",
+        "/cluster | awaited db1 | go /cluster | see db1 has not returned",
         "/cluster | level 1 | go /cluster | see Upgrade in progress | level 2",
     ],
     "GET /cluster/pause": ["/cluster/pause"],

@@ -5,17 +5,20 @@ from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import LEVEL
 from croncord.features.deleted_jobs.deleting import Deleter
 from croncord.features.deleted_jobs.operations import DeletionBody
 from croncord.operations.auth import UserRef
-from croncord.state.cluster.nodes import MarkNodes
+from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.sources.table import SOURCES
+from tests.support.backend.absent_nodes import abandon, cut_off, store_problems
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.leaderless_replica import Cut
 from tests.support.backend.listed_hosts import finish_moves, sample_hosts
 from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_directory
 from tests.support.backend.workers import introduce, join
+from tests.support.builders import node
 from tests.support.waiting import eventually
 from tests.support.web.browser_window import expect, window
 from tests.support.web.job_form import add_setting
@@ -206,12 +209,21 @@ class Player:
         await finish_moves(self.backend)
         await self.page.reload()
 
-    async def _silent(self, node):
+    async def _silent(self, name):
         """Have the autonomous job `local` on a node that is down."""
         backend = self.backend
-        await backend.job("local", schedule="@every 24h", autonomous=True, target={"nodes": [node]})
+        await backend.job("local", schedule="@every 24h", autonomous=True, target={"nodes": [name]})
         term = backend.replica.state.term
-        await backend.do(MarkNodes(at=backend.clock.now(), term=term, down=(node,)))
+        await backend.do(MarkNodes(at=backend.clock.now(), term=term, down=(name,)))
+
+    async def _awaited(self, name):
+        """Have a member with two autonomous jobs that has not returned since a recovery."""
+        backend = self.backend
+        if not backend.replica.state.job_named(f"{name}-dump"):
+            await backend.do(PutNode(at=backend.clock.now(), node=node(name, level=LEVEL)))
+            await cut_off(backend, name, f"{name}-dump", f"{name}-sweep")
+            await abandon(backend, name)
+            await store_problems(backend)
 
     async def _level(self, level):
         """Have the cluster in the middle of an upgrade, or behind it."""

@@ -14,7 +14,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.problems.grouping import ProblemRow
-from croncord.service.problems.kinds import KINDS, label_of
+from croncord.service.problems.kinds import AWAITED_KIND, KINDS, label_of
 from croncord.service.problems.problem import Problem
 from croncord.service.problems.rows import Rows
 from croncord.service.problems.service import may_acknowledge, occurrence_of
@@ -198,6 +198,8 @@ class RowViews:
         title, line = wording.problem_text(lead)
         if lead.kind == "nodes":
             line = wording.outage_line(row, self._state, self._services.replica.status())
+        elif lead.kind == AWAITED_KIND and (affected := row.job_names()):
+            line = f"This affects {wording.list_names(affected)}. {line}"
         icon, tone = ("failed", "bad") if row.is_bad else ("warning", "warn")
         return Headline(icon, tone, label_of(lead), title, lead.path, line)
 

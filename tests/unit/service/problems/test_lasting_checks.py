@@ -32,6 +32,7 @@ from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.quiet.commands import MuteJob
 from croncord.state.runs.results import ConcludeRuns, Conclusion
+from tests.support.backend.absent_nodes import abandon
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.builders import NOON, vitals
 from tests.support.manual_clock import ManualClock
@@ -142,6 +143,8 @@ async def break_check(leader, check):
             leader.report(pressure="low on memory")
             await leader.backend.run("private")
             await leader.clock.advance(120)
+        case "awaited nodes":
+            await abandon(leader.backend, "n2")
         case "job targets":
             await leader.backend.job("dump", **ON_N2)
             await leader.do(RemoveNode, name="n2")
@@ -155,7 +158,8 @@ async def test_a_check_that_keeps_failing_is_one_problem_and_one_line(leader, ch
     await break_check(leader, check)
     before, seconds = await leader.doctor(check), rule.after.total_seconds()
     passes = leader.skips if rule.counts_gaps else leader.watches
-    assert await passes(seconds=seconds - GAP_SECONDS) == []
+    if seconds:
+        assert await passes(seconds=seconds - GAP_SECONDS) == []
     assert await passes(seconds=GAP_SECONDS) == [rule.kind]
     assert leader.received == [("ops", OPENED)]
     assert len(before) == 1
@@ -290,6 +294,26 @@ async def test_a_job_without_a_node_is_a_problem_of_that_job(leader):
     await leader.do(DeleteJob, job_id=ours.job_id)
     assert await leader.watches() == ["no_node"]
     assert leader.received[2:] == [("team", ENDED)]
+
+
+@pytest.mark.parametrize("autonomous", [False, True])
+async def test_a_monthly_job_whose_only_node_was_removed_is_a_problem(leader, autonomous):
+    await leader.backend.job("invoices", schedule="0 3 1 * *", autonomous=autonomous, **ON_N2)
+    await leader.do(RemoveNode, name="n2")
+    assert await leader.watches(minutes=15) == ["no_node"]
+    assert leader.received == [("ops", OPENED)]
+
+
+async def test_awaited_nodes_share_one_alert_that_ends_with_the_last(leader):
+    for name in ("n2", "n3"):
+        await abandon(leader.backend, name)
+    await leader.look()
+    await leader.do(RemoveNode, name="n2")
+    await leader.look()
+    assert [it.name for it in await leader.listed()] == ["node n3"]
+    await leader.do(RemoveNode, name="n3")
+    assert await leader.watches() == []
+    assert leader.received == [("ops", OPENED), ("ops", ENDED)]
 
 
 async def test_a_muted_job_without_a_node_is_listed_and_alerts_after_the_mute(leader):

@@ -1,0 +1,50 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The nodes that a restore or `cluster recover` has dropped, and that are expected to join again."""
+
+from datetime import timedelta
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.node_model import RemovedNode
+from croncord.state.command import Command
+from croncord.state.notifications.cluster_problems import CHECKED_SINCE
+from croncord.state.state import ClusterState
+
+BY_RESTORE: Final = "restore"
+BY_RECOVER: Final = "recover"
+_NOT_BY_A_USER: Final = (BY_RESTORE, BY_RECOVER)
+_UPGRADE_WITHIN: Final = timedelta(days=1)
+"""A restored backup of an older release reaches the new feature level only after the restore."""
+
+
+def awaited_nodes(state: ClusterState) -> dict[str, RemovedNode]:
+    """Return the records of the nodes that have neither returned nor been removed, sorted by name."""
+    if not state.has(Rule.AWAITED_NODES):
+        return {}
+    newest = {it.name: it for it in state.removed.values()}
+    awaited = [it.name for it in newest.values() if _is_awaited(state, it)]
+    return {name: newest[name] for name in sorted(awaited)}
+
+
+def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
+    if record.by not in _NOT_BY_A_USER or record.name in state.nodes:
+        return False
+    # Older releases could not remove such a node, so an old restore has left some that are long gone.
+    upgraded_at = CHECKED_SINCE.of(state).get("")
+    is_old = upgraded_at is not None and record.at < upgraded_at - _UPGRADE_WITHIN
+    return not is_old or bool(state.delegations.of_node(record.name))
+
+
+def stop_awaiting(state: ClusterState, name: str, removal: Command) -> None:
+    """Make the name's former hosts removed ones, and take back the jobs that they kept."""
+    awaited = awaited_nodes(state).get(name)
+    for disk, record in [*state.removed.items()]:
+        if record.name == name and record.by in _NOT_BY_A_USER:
+            at = removal.at if record == awaited else record.at
+            state.removed[disk] = replace(record, at=at, by=removal.by)
+    for job_id in sorted(state.delegations.of_node(name)):
+        owner = state.delegations.of_job(job_id)[name]
+        state.delegations.put(replace(owner, outlasts_node=False))
+    state.delegations.changed_nodes.add(name)
