@@ -8,7 +8,7 @@ import argparse
 import asyncio
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -27,7 +27,7 @@ from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import add_restore
 from croncord.daemon.recovery.restore_plan import rejoin_advice
 from croncord.daemon.setup.cluster_init import add_init
-from croncord.daemon.setup.ownership import checked_place_of
+from croncord.daemon.setup.ownership import checked_place_of, service_user
 from croncord.daemon.setup.shrink import add_shrink
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.daemon.stored_ca import encrypted_ca
@@ -35,7 +35,11 @@ from croncord.errors import Conflict, StoreError
 from croncord.features.backups.files import BEFORE_RECOVER
 from croncord.features.backups.rotation import write_backup
 from croncord.features.backups.state_copy import copy_for_backup
+from croncord.operations.nodes import return_command
 from croncord.raft.membership import last_entry, last_state, stand_alone, voters_of
+from croncord.state.cluster.worker_orders import members_of
+from croncord.state.state import ClusterState
+from croncord.text.format import plural
 from croncord.text.os_errors import os_error_text
 
 _EXAMPLE = """example:
@@ -48,8 +52,7 @@ the state to backup_dir before it changes anything.
 Recover only ONE stopped node: the surviving node with the newest Raft entry. To see a node's
 last entry without changing anything, run the command there and do not confirm the prompt.
 
-After the recovery, start that node normally. Then join the other members to it without their old
-data (see `croncord cluster join-token` and `croncord join --replace-data`)."""
+The command ends with the next steps: start that node, and join the other members to it."""
 ANSWER_SECONDS: Final = 5.0
 
 
@@ -100,14 +103,16 @@ def recover(args: argparse.Namespace) -> int:
         alive = asyncio.run(look_for(_addresses(settings, node_dir)))
         check_majority_is_lost(settings.name, voters, alive)
         index, term = last_entry(settings.data_dir)
-        echo(_warning(settings.name, others, index, term))
+        state = last_state(settings.data_dir)
+        echo(_warning(settings.name, others, index, term, _risks(state, others, alive)))
         if not args.yes and not _is_confirmed(settings.name):
             raise Conflict(
                 "recovery was not confirmed; nothing was changed",
                 hint="Type the node's name at the prompt, or use --yes.",
             )
         if settings.backups:
-            echo(f"Backed up this node's copy of the state to {_back_up(settings, index, term)}.")
+            backup = _back_up(settings, state, index, term)
+            echo(f"Backed up this node's copy of the state to {backup}.")
         stand_alone(settings.data_dir, settings.name)
         record = node_dir.record()
         kept = {name: raft for name, raft in record.members.items() if name not in others}
@@ -116,22 +121,29 @@ def recover(args: argparse.Namespace) -> int:
                 record, members=kept, urls=(), lost=tuple(sorted({*record.lost, *others}))
             )
         )
-    how = rejoin_advice(settings.name)
-    if not settings.peers:
-        how = (
-            "`croncord cluster join-token` here, and `croncord join --replace-data` there.\n"
-            f"If they start with --peer, instead {how}"
-        )
-    echo(
-        f"{settings.name} is now the only voter. Start it normally, then join the other members to it without "
-        f"their old data: {how}"
-    )
+    members = sorted({*others, *members_of(state)} - {settings.name})
+    echo("\n".join(_next_steps(settings, members)))
     return 0
 
 
-def _back_up(settings: Settings, index: int, term: int) -> Path:
+def _next_steps(settings: Settings, members: list[str]) -> Iterator[str]:
+    name = settings.name
+    start = "systemctl start croncord"
+    if service_user(settings.data_dir) is None:
+        start = "run `croncord serve` as usual"
+    yield f"\n{name} is now the only voter. Workers reconnect by themselves. Next steps:"
+    yield f"1. Start {name}: {start}"
+    if settings.peers:
+        yield f"2. Join {', '.join(members)} again: {rejoin_advice(name)}"
+    else:
+        yield "2. Join each member again. Run its command here, and the printed one on its host:"
+        yield from (f"     {return_command(it)}" for it in members)
+    yield "3. Remove each member that will not return: croncord node remove NAME"
+
+
+def _back_up(settings: Settings, state: ClusterState, index: int, term: int) -> Path:
     copy = copy_for_backup(
-        last_state(settings.data_dir),
+        state,
         node=settings.name,
         index=index,
         term=term,
@@ -156,18 +168,39 @@ def _addresses(settings: Settings, node_dir: DataDir) -> dict[str, str]:
     return given | dict(zip(record.members, record.urls, strict=False))
 
 
-def _warning(name: str, others: list[str], index: int, term: int) -> str:
+def _warning(name: str, others: list[str], index: int, term: int, risks: Iterable[str]) -> str:
     lost = ", ".join(others)
-    return f"""{name} will continue without {lost}. This cannot be undone.
-
-  The last Raft entry on {name} is number {index}, term {term}. Anything that {lost} committed
+    last_entry_text = f"""The last Raft entry on {name} is number {index}, term {term}. Anything that {lost} committed
   after that entry is lost: job changes, run starts and results. Runs that were scheduled in that
   period may run again.
-  Every entry on {name} becomes committed, including changes that were never confirmed to a client.
-  Never reuse the existing data of {lost}. New nodes can join later.
-  Make sure that CronCord is stopped there: a node that is only cut off still starts its autonomous jobs.
+  Every entry on {name} becomes committed, including changes that were never confirmed to a client."""
+    details = "\n  ".join((last_entry_text, *risks))
+    return f"""{name} will continue without {lost}. This cannot be undone.
+
+  {details}
 
 If you can still start {lost}, do that instead."""
+
+
+def _risks(state: ClusterState, others: list[str], responding: Collection[str]) -> Iterator[str]:
+    """Say what the other voters do if they are still running, and which of them must be stopped."""
+    if responding:
+        yield (
+            f"{_list(sorted(responding))}. Stop CronCord there, and run this command there without "
+            "confirming it. Recover the member with the highest term, and then the highest number."
+        )
+    if len(others) > 1:  # a single one cannot elect a leader
+        yield (
+            f"If {', '.join(others)} are only cut off, or start with their old data, they form a second "
+            "cluster, and all jobs run twice.\n  Make sure that CronCord stays stopped there until they join again."
+        )
+    for name in others:
+        jobs = [it for it in map(state.jobs.get, state.delegations.of_node(name)) if it]
+        if jobs:
+            yield (
+                f"If {name} is running, it keeps starting {plural(len(jobs), 'autonomous job')}. "
+                "It reports those runs when it joins again, and repeats none."
+            )
 
 
 def _is_confirmed(name: str) -> bool:

@@ -1,6 +1,7 @@
 """`croncord cluster recover` on the disk of a stopped node."""
 
 import os
+import re
 
 import pytest
 
@@ -10,9 +11,12 @@ from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.recovery import recover
 from croncord.daemon.recovery.unpack import check_backup
 from croncord.daemon.setup.ownership import acting_as
+from croncord.domain.feature_level import LEVEL
+from croncord.domain.model import Target
 from croncord.raft.installing import install
 from tests.support.backend.services import fast_directory
 from tests.support.builders import Cluster
+from tests.support.state.restores import join
 from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
 
@@ -46,6 +50,26 @@ def test_recover_changes_nothing_until_it_has_a_backup(tmp_path, monkeypatch, ca
     (file,) = tmp_path.glob("other/*_before-recover.backup")
     state, reader = check_backup(file, lambda *_: None)
     assert (list(state.jobs), reader.header.local, recovered) == ([job.id], True, [True])
+
+
+@pytest.mark.parametrize("voters", [("n1", "n2"), ("n1", "n2", "n3")])
+def test_recover_ends_with_a_command_for_each_other_member(tmp_path, monkeypatch, capsys, voters):
+    cluster = Cluster(*voters)
+    join(cluster, "n2", level=LEVEL)
+    join(cluster, "o1", role="observer")
+    join(cluster, "w1", role="worker")
+    cluster.add_job(autonomous=True, target=Target(nodes=("n2",)))
+    DataDir(tmp_path).store_identity(NodeIdentity(name="n1"))
+    monkeypatch.setenv("CRONCORD_BACKUPS", "false")
+    monkeypatch.setattr(recover, "voters_of", lambda *_: voters)
+    monkeypatch.setattr(recover, "last_entry", lambda _path: (7, 1))
+    monkeypatch.setattr(recover, "last_state", lambda _path: cluster.state)
+    monkeypatch.setattr(recover, "stand_alone", lambda *_: None)
+    assert main(["cluster", "recover", "--data-dir", str(tmp_path), "--yes"]) == 0
+    warning, steps = capsys.readouterr().out.split("Next steps:")
+    assert re.findall(r"croncord cluster join-token --name (.*)", steps) == [*voters[1:], "o1"]
+    assert "If n2 is running, it keeps starting 1 autonomous job." in warning
+    assert ("second cluster" in warning) == (len(voters) == 3)
 
 
 @needs_root
