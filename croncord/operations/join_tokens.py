@@ -10,6 +10,12 @@ from croncord.operations import NO_CONTENT, Input, Operation, Time, View
 
 EXPIRES_SECONDS: Final = 3600
 USES_MAX: Final = 100
+_ROLE_NAMES: Final = {
+    "auto": "a member",
+    "voter": "a voter",
+    "observer": "an observer",
+    "worker": "a worker",
+}
 
 Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=100)]
 
@@ -18,7 +24,9 @@ class NewJoinToken(Value, frozen=True, kw_only=True):
     """Request to create a join token, which lets new nodes join the cluster.
 
     `name` is a node name, or a pattern with one `*`; only a token with the exact name can replace an
-    existing node. The nodes get `labels`, and run only jobs with one of the tags in `only_for`. A
+    existing node. If a listed or removed node has had that name, `labels` and `only_for` default to its
+    own. With `keeps_role` true, its role replaces `auto`; with false, the commands insist on `auto`.
+    The nodes get `labels`, and run only jobs with one of the tags in `only_for`. A
     `reusable` token admits any number of workers, and can be valid for a year instead of 7 days. With
     `ephemeral_seconds`, a worker is removed when it shuts down or has been down for that long.
     `labels`, `reusable` and `ephemeral_seconds` imply the `worker` role.
@@ -28,6 +36,7 @@ class NewJoinToken(Value, frozen=True, kw_only=True):
     uses: Annotated[int, msgspec.Meta(ge=1, le=USES_MAX)] = 1
     role: NodeRole = "auto"
     name: Name | None = None
+    keeps_role: bool | None = None
     labels: Annotated[dict[Label, Label], msgspec.Meta(max_length=100)] = {}  # noqa: RUF012  # a struct
     only_for: Tags = ()
     reusable: bool = False
@@ -36,7 +45,12 @@ class NewJoinToken(Value, frozen=True, kw_only=True):
     @property
     def is_for_workers(self) -> bool:
         """Whether it sets something that applies only to workers."""
-        return bool(self.labels or self.reusable or self.ephemeral_seconds)
+        return bool(self.labels) or self.is_for_pool
+
+    @property
+    def is_for_pool(self) -> bool:
+        """Whether it is for interchangeable workers, which replace no particular node."""
+        return self.reusable or self.ephemeral_seconds > 0
 
 
 class JoinTokenCreation(Input, frozen=True, kw_only=True):
@@ -67,6 +81,25 @@ class JoinTokenView(View, frozen=True, kw_only=True):
     expires_at: Time
 
 
+class ReplacedNodeView(View, frozen=True, kw_only=True):
+    """The node that last had a join token's name. `service_user` is null if it is unknown."""
+
+    role: NodeRole
+    service_user: str | None
+    is_up: bool
+
+    def summary(self, token: JoinTokenView) -> str:
+        """Say what the new node keeps of this one."""
+        before, after = (_ROLE_NAMES[it] for it in (self.role, token.role))
+        user = f"the user {self.service_user}" if self.service_user else "an unknown user"
+        text = f"The token replaces {token.name}, {before} that ran as {user}."
+        if (self.role == "worker") != (token.role == "worker"):
+            text += f" It returns as {after}."
+        if not self.service_user:
+            text += " If that was root, add --run-as root to `croncord join`."
+        return text
+
+
 class JoinTokenAnswer(JoinTokenView, frozen=True, kw_only=True):
     """A new join token, which is shown only once.
 
@@ -74,7 +107,7 @@ class JoinTokenAnswer(JoinTokenView, frozen=True, kw_only=True):
     loopback only. `command` runs the new node in the foreground instead, and `settings` is the
     equivalent configuration file. `pins_ca` is true in a cluster with automatic TLS, where the token
     contains the fingerprint of the CA. `uses` is the number of nodes that can join, unless the token
-    is reusable.
+    is reusable. `replaces` is the listed or removed node with the token's name.
     """
 
     token: str
@@ -84,6 +117,7 @@ class JoinTokenAnswer(JoinTokenView, frozen=True, kw_only=True):
     command: str
     settings: str
     """Empty if the members listen on loopback only."""
+    replaces: ReplacedNodeView | None = None
 
 
 class JoinTokenList(View, frozen=True, kw_only=True):

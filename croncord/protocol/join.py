@@ -41,6 +41,12 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it needs the key of the CA, if it becomes a member."""
     accepts_worker_role: bool = False
     """Whether it joins as a worker, instead of being rejected, if the token is for workers."""
+    inherits_role: bool = False
+    """Whether the user chose no role, so that it gets that of the node that it replaces."""
+    was_worker: bool = False
+    """Whether its host has run a worker, which a restored cluster may not know."""
+    default_user: str = ""
+    """The service user that it would get, if the user chose none."""
 
 
 class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,6 +67,10 @@ class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
     """Key and certificate of the CA in PEM, for a member with `tls_auto`."""
     is_ephemeral: bool = False
     """Whether the worker needs its token again, because it deregisters when it stops."""
+    former_user: str | None = None
+    """Service user of the node that it replaces: empty if unknown, None if it replaces none."""
+    adopted_entries: int = 0
+    """How many cron jobs and timers were adopted under its name."""
 
 
 def ca_fingerprint(pem: str) -> str:

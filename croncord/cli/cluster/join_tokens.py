@@ -4,6 +4,8 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any, get_args
 
+import msgspec
+
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
@@ -65,6 +67,7 @@ def _add_create(verbs: Verbs[Any]) -> None:
         connected(create_join_token),
         "create a join token and print the command that adds a new node to the cluster; the token is shown only once",
         example="croncord cluster join-token\n"
+        "croncord cluster join-token --name n2\n"
         "croncord cluster join-token --expires 1d --uses 5 --role observer\n"
         "croncord cluster join-token --format join | ssh root@n2 sh\n"
         "croncord cluster join-token --name 'web*' --label team=a --only-for team-a\n"
@@ -86,13 +89,13 @@ def _add_create(verbs: Verbs[Any]) -> None:
         "--role",
         choices=get_args(NodeRole),
         help="role of the new node; with auto, the node becomes a voter (counts toward the quorum) if the cluster has fewer than five voters; "
-        "default: the role that the node requests",
+        "default: the role of the node that it replaces, or else the role that it requests",
     )
     verb.add_argument(
         "--name",
         metavar="PATTERN",
         help="admit only this node name, or names that match a pattern with one *; "
-        "to replace an existing node, give its exact name",
+        "to replace a node, give its exact name: the printed command then has its role and service user",
     )
     verb.add_argument(
         "--only-for",
@@ -142,6 +145,7 @@ async def create_join_token(client: Transport, args: argparse.Namespace) -> None
         raise Invalid([FieldError("ephemeral", "must be at least 1 second")])
     body = NewJoinToken(
         role=args.role or "auto",
+        keeps_role=_keeps_role(args),
         uses=args.uses or 1,
         expires_seconds=EXPIRES_SECONDS if args.expires is None else args.expires,
         name=args.name,
@@ -150,13 +154,27 @@ async def create_join_token(client: Transport, args: argparse.Namespace) -> None
         reusable=args.reusable,
         ephemeral_seconds=args.ephemeral or 0,
     )
-    reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
+    try:
+        reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
+    except Invalid as error:
+        if not any(it.field == "keeps_role" for it in error.errors):
+            raise
+        note("warning: this node's release does not keep the role and user of a replaced node.")
+        body = msgspec.structs.replace(body, keeps_role=None)
+        reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
     if "settings" not in reply.json and not args.json and (args.settings or args.format == "join"):
         raise Conflict(
             "this node's release does not provide the settings for joining",
             hint="Upgrade the node, or run this command without --settings and --format.",
         )
     print_reply(args, reply, lambda token: _print_created(token, args))
+
+
+def _keeps_role(args: argparse.Namespace) -> bool | None:
+    """Tell a missing --role from `--role auto`, for a token that may replace a node."""
+    if args.name is None or "*" in args.name or args.role not in (None, "auto"):
+        return None
+    return args.role is None
 
 
 def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
@@ -166,7 +184,8 @@ def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
             hint="Run `croncord cluster init` on the node, or restart the nodes with --http and --raft set to "
             "addresses that other hosts can reach.",
         )
-    echo(_instructions(token, args))
+    instructions = _instructions(token, args)
+    echo(instructions)
     nodes = "any number of workers" if args.reusable else fmt.plural(token.uses, "node")
     matching = f" named {fmt.cell(args.name)}" if args.name else ""
     note(
@@ -174,6 +193,22 @@ def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
     )
     if token.id:  # since 0.4
         note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token.id)}")
+    if token.replaces:
+        note(fmt.printable(token.replaces.summary(token)))
+    note(_next_step(token, instructions))
+
+
+def _next_step(token: JoinTokenAnswer, instructions: str) -> str:
+    if token.replaces and token.replaces.is_up:
+        return f"Next, stop {fmt.cell(token.name)}, which is still up, and run this command again."
+    host = f"the host of {fmt.cell(token.name)}" if token.replaces else "the new host"
+    if instructions == token.join_command:
+        return f"Next, run the `croncord join` command above as root on {host}."
+    user = token.replaces and token.replaces.service_user
+    as_user = f" as the user {fmt.cell(user)}" if user else ""
+    if instructions == token.settings:
+        return f"Next, add these settings on {host}, and start the node{as_user}."
+    return f"Next, run the command above{as_user} on {host if token.settings else 'this host'}."
 
 
 def _instructions(token: JoinTokenAnswer, args: argparse.Namespace) -> str:

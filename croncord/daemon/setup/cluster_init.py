@@ -234,7 +234,6 @@ def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up
         lines.append(f"Create the first admin within 15 minutes: {link}")
     options = "" if settings.tls_auto else " --format join"
     lines.append(f"To add a host: croncord cluster join-token{options} [--role worker]")
-    lines.append("To see the cron jobs and timers of all nodes: croncord discover list")
     result = {
         "name": settings.name,
         "url": settings.http_url,
@@ -243,4 +242,6 @@ def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up
         "secret_file": str(secret_file),
         "setup_link": link,
     }
-    host.report(result, lines)
+    host.report(
+        result, lines, "To see the cron jobs and timers of all nodes: croncord discover list"
+    )

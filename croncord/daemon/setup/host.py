@@ -21,7 +21,7 @@ from croncord.daemon.auto_tls import certificate_hosts
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of
 from croncord.daemon.renewal import node_tls
-from croncord.daemon.setup import accounts, service_unit, systemd_service, user_change
+from croncord.daemon.setup import accounts, drop_ins, service_unit, systemd_service, user_change
 from croncord.daemon.setup.file_transfer import FileTransfer, NodeFiles, check_transferable
 from croncord.daemon.setup.ownership import acting_as, owner_of
 from croncord.daemon.setup.stopped_node import SERVICE_CONFIG
@@ -111,6 +111,12 @@ class HostSetup:
     def is_running(self) -> bool:
         """Whether the service runs or is about to restart."""
         return self.service is not None and not systemd_service.is_stopped()
+
+    @property
+    def has_chosen_user(self) -> bool:
+        """Whether an option or a drop-in, such as Ansible's, names the service user."""
+        has_drop_in = self.service is not None and drop_ins.drop_in_user() is not None
+        return self._args.run_as is not None or has_drop_in
 
     def _files(self) -> NodeFiles:
         return NodeFiles.of(self.present, self.data_dir, self.config_file)
@@ -304,8 +310,8 @@ class HostSetup:
             self.user = systemd_service.existing_user()
         return systemd_service.start()
 
-    def report(self, result: Mapping[str, Any], lines: list[str]) -> None:
-        """Print the result: the fields for --json, otherwise the lines."""
+    def report(self, result: Mapping[str, Any], lines: list[str], next_step: str) -> None:
+        """Print the result: the fields for --json, otherwise the lines and the step after the start."""
         meaning = accounts.meaning(self.user)
         common = {
             "user": self.user.pw_name,
@@ -318,7 +324,6 @@ class HostSetup:
         first, *others = lines
         echo(first)
         if self.service is None:
-            echo(f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}")
             echo(meaning)
             echo("To change the user, stop the node and repeat this command with --run-as USER.")
         else:
@@ -327,6 +332,11 @@ class HostSetup:
             echo(accounts.HOW_TO_CHANGE)
         for line in others:
             echo(line)
+        if self.service is None:
+            next_step = (
+                f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}"
+            )
+        echo(next_step)
 
 
 def tls_kind(settings: Mapping[str, Any]) -> TlsKind:

@@ -12,15 +12,17 @@ import tempfile
 from pathlib import Path
 from typing import Any, Final, get_args
 
+from croncord.cli.format import printable
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns
 from croncord.clock import SystemClock
 from croncord.config.local_files import read_key_file
 from croncord.config.settings import Settings
-from croncord.daemon.cluster_entry import ask_to_join, store_answer
+from croncord.daemon.cluster_entry import JoinDefaults, ask_to_join, store_answer
 from croncord.daemon.data_dir import ClusterRecord
 from croncord.daemon.joining import cluster_id_at
 from croncord.daemon.renewal import node_tls
+from croncord.daemon.setup import systemd_service, user_effects
 from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
     Changes,
@@ -85,7 +87,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add(
         "--role",
         choices=get_args(NodeRole),
-        help="role of this node (default: the role of the token)",
+        help="role of this node (default: that of the token, or of the node that it replaces)",
     )
     add(
         "--replace-data",
@@ -111,11 +113,18 @@ def join(args: argparse.Namespace) -> int:
                 "The token was not used. If this node was removed from the cluster or its data is "
                 "damaged, stop it and add --replace-data."
             )
-    else:
-        if not args.replace_data:
-            _check_nothing_is_lost(host)
-        _join_and_store(host, _joining_changes(host, urls, token) | changes, token)
-    _report(host, host.start(), had_joined=had_joined)
+        _report(host, host.start(), None)
+        return 0
+    if not args.replace_data:
+        _check_nothing_is_lost(host)
+    elif in_cluster:
+        _check_is_not_another_node(host, args.name)
+    is_new_host = not host.node_dir.was_used
+    answer = _join_and_store(host, _joining_changes(host, urls, token) | changes, token)
+    status = host.start()
+    if args.run_as is None:
+        _warn_about_user(host, answer.former_user, is_new_host=is_new_host)
+    _report(host, status, answer)
     return 0
 
 
@@ -193,6 +202,31 @@ def _check_nothing_is_lost(host: HostSetup) -> None:
         )
 
 
+def _check_is_not_another_node(host: HostSetup, name: str | None) -> None:
+    """Raise Conflict if the printed command for one node is run on the host of another."""
+    if not (name and host.is_running and systemd_service.is_ready()):
+        return
+    own = host.node_dir.place().identity.name
+    if name != own:
+        raise Conflict(
+            f"this host runs {own}, a working node of the cluster, and not {name}",
+            hint=f"Run the command on the host of {name}. To give up {own}, first run "
+            "`systemctl stop croncord`.",
+        )
+
+
+def _warn_about_user(host: HostSetup, former: str | None, *, is_new_host: bool) -> None:
+    user = host.user.pw_name
+    if former in (None, user):
+        return
+    # A host that returns has kept its user, even if the cluster does not know it.
+    if not former and (host.has_chosen_user or not is_new_host):
+        return
+    name, has_service = host.settings_with({}).name, host.service is not None
+    warning = user_effects.about_former_user(name, former or "", user, has_service=has_service)
+    note(printable(warning))
+
+
 async def _contents(host: HostSetup) -> str:
     """Return why a single-member cluster counts as used; empty if it is unused."""
     unknown = "and it is not running, so its contents cannot be checked"
@@ -229,12 +263,17 @@ def _joining_changes(host: HostSetup, urls: list[str], token: str) -> Changes:
     return changes | {"tls_host": None}
 
 
-def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
+def _join_and_store(host: HostSetup, changes: Changes, token: str) -> JoinAnswer:
     # The name and addresses in the existing data directory must not become defaults.
     empty = host.data_dir / secrets.token_hex(8)
     settings = host.settings_with(changes | {"join_token": token}, data_dir=empty)
     host.check_can_save()
-    answer = asyncio.run(_request_admission(settings))
+    defaults = JoinDefaults(
+        has_no_role=not (host.present | changes).get("role"),
+        was_worker=host.present.get("role") == "worker",
+        user="" if host.has_chosen_user else host.user.pw_name,
+    )
+    answer = asyncio.run(_request_admission(settings, defaults))
     is_worker = answer.role == "worker"
     if is_worker:
         changes["role"] = "worker"
@@ -254,6 +293,7 @@ def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
             token_id=id_of_token(token),
             awaits_first_start=not is_worker,
         )
+    return answer
 
 
 def _check_certificate(settings: Settings, answer: JoinAnswer) -> None:
@@ -273,12 +313,11 @@ def _check_certificate(settings: Settings, answer: JoinAnswer) -> None:
             ) from None
 
 
-async def _request_admission(settings: Settings) -> JoinAnswer:
-    clock, accepts_worker_role = SystemClock(), settings.role == "auto"
+async def _request_admission(settings: Settings, defaults: JoinDefaults) -> JoinAnswer:
     try:
         async with asyncio.timeout(ADMISSION_SECONDS):
             return await ask_to_join(
-                settings, ClusterRecord(), clock, None, accepts_worker_role=accepts_worker_role
+                settings, ClusterRecord(), SystemClock(), None, defaults=defaults
             )
     except TimeoutError:
         raise Unreachable(
@@ -287,7 +326,9 @@ async def _request_admission(settings: Settings) -> JoinAnswer:
         ) from None
 
 
-def _report(host: HostSetup, status: str, *, had_joined: bool) -> None:
+def _report(host: HostSetup, status: str, answer: JoinAnswer | None) -> None:
+    """Print the result. There is no `answer` if the node had already joined."""
+    had_joined = answer is None
     settings, record = host.settings_with({}), host.node_dir.record()
     role = "worker" if host.node_dir.is_worker_dir else "member"
     verb = "had already joined" if had_joined else "joined"
@@ -300,4 +341,8 @@ def _report(host: HostSetup, status: str, *, had_joined: bool) -> None:
         "role": role,
         "had_joined": had_joined,
     }
-    host.report(result, lines)
+    adopted = answer.adopted_entries if answer else 0
+    if missing := user_effects.about_missing_entries(settings.name, adopted):
+        host.report(result, [*lines, missing], "Next, restore them, and run: croncord doctor")
+    else:
+        host.report(result, lines, "Next, check the cluster on a member: croncord cluster status")

@@ -2,6 +2,7 @@
 
 import asyncio
 import pwd
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -50,13 +51,39 @@ def about_adopted_entries(previous: pwd.struct_passwd, user: pwd.struct_passwd |
     """`user` is None if its account has yet to be created."""
     if previous.pw_uid != 0 or (user is not None and user.pw_uid == 0):
         return ""
-    adopted = sum(it.marker is not None for it in find_entries(Machine(""))[0])
+    adopted = marked_entries()
     if not adopted:
         return ""
     return (
         f"warning: only root can run this host's adopted cron jobs and timers ({adopted}) as their "
         "users. Run the node as root, or run `croncord discover release --local`."
     )
+
+
+def marked_entries() -> int:
+    """Return how many of this host's cron jobs and timers are marked as adopted."""
+    return sum(it.marker is not None for it in find_entries(Machine(""))[0])
+
+
+def about_missing_entries(node: str, adopted: int) -> str:
+    """Say what a host lacks that replaces a node with that many adopted entries."""
+    if not adopted or marked_entries():
+        return ""
+    return (
+        f"This host has none of the adopted cron jobs and timers of {node} ({adopted}). Restore its "
+        "crontabs and timer units with their CronCord markers, and the files that they use: see "
+        "/docs/operate/nodes#replacing-a-failed-node in the manual."
+    )
+
+
+def about_former_user(node: str, former: str, user: str, *, has_service: bool) -> str:
+    """Warn that a node does not run as the user of the one that it replaces, or may not."""
+    before = f"ran as the user {former}" if former else "ran as an unknown user"
+    warning = f"warning: the previous {node} {before}. Jobs that name no user now run as {user}."
+    if not has_service:
+        return warning
+    likely = former or ("USER" if user == "root" else "root")
+    return f"{warning} To change that: croncord service --run-as {shlex.quote(likely)}"
 
 
 def _job_home(user: pwd.struct_passwd, data_dir: Path) -> Path:

@@ -1,5 +1,6 @@
 """Admission of new nodes that authenticate with a join token or the cluster secret."""
 
+import shlex
 from collections.abc import Callable, Iterable
 from typing import Final
 from urllib.parse import urlsplit
@@ -9,7 +10,7 @@ import msgspec
 from croncord import __version__
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import name_errors
-from croncord.domain.node_model import Node, NodeRole
+from croncord.domain.node_model import JoinToken, Node, NodeRole
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import (
     ConfigError,
@@ -32,6 +33,7 @@ from croncord.protocol.join import (
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.cluster.worker_token import prepare_admission
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.former_nodes import FormerNode, adopted_count, former_node
 from croncord.state.cluster.join_tokens import AdmitNode
 from croncord.state.cluster.nodes import DrainNode
 from croncord.state.cluster.worker_orders import members_of
@@ -95,13 +97,17 @@ class AdmissionService:
             token = tokens.get(token_id)
             return token.key if token else None
 
-        opened = self._with_role_of_token(invitations.open(body, key_of))
+        opened = invitations.open(body, key_of)
+        former = self._replaced_by(opened)
+        opened = self._with_role(opened, former)
         if opened.token_id == WORKER_TOKEN_ID:
             await prepare_admission(self._state_client, opened.request)
         self._check_age(opened)
         self._check_role(opened)
         self._check_request(opened.request)
         request = opened.request
+        if former:
+            self._check_user(request, former)
         keys = None
         if self._gets_key(request):
             keys = self._keys
@@ -121,6 +127,8 @@ class AdmissionService:
             worker_key=self._first_key(keys, opened) if keys else None,
             ca_with_key=self._ca_with_key() if request.tls_auto and role != "worker" else "",
             is_ephemeral=token is not None and token.ephemeral_seconds > 0,
+            former_user=former.service_user if former else None,
+            adopted_entries=adopted_count(state, request.name),
         )
         return invitations.seal(opened, answer)
 
@@ -160,12 +168,37 @@ class AdmissionService:
             )
         return role
 
-    def _with_role_of_token(self, opened: OpenedRequest) -> OpenedRequest:
+    def _replaced_by(self, opened: OpenedRequest) -> FormerNode | None:
+        """Return the node that a request replaces. The workers of a pool replace none."""
+        state = self._state_client.state
+        token = state.join_tokens.get(opened.token_id)
+        is_for_pool = token is not None and (token.is_reusable or token.ephemeral_seconds > 0)
+        if is_for_pool or opened.token_id == WORKER_TOKEN_ID:
+            return None
+        return former_node(state, opened.request.name)
+
+    def _with_role(self, opened: OpenedRequest, former: FormerNode | None) -> OpenedRequest:
         token = self._state_client.state.join_tokens.get(opened.token_id)
-        if token is None or token.role != "worker" or not opened.request.accepts_worker_role:
+        if token is None:
             return opened
-        as_worker = msgspec.structs.replace(opened.request, role="worker", http="", raft="")
-        return msgspec.structs.replace(opened, request=as_worker)
+        role = _requested_role(opened.request, token, former)
+        request = msgspec.structs.replace(opened.request, role=role)
+        if role == "worker":
+            request = msgspec.structs.replace(request, http="", raft="")
+        return msgspec.structs.replace(opened, request=request)
+
+    def _check_user(self, request: JoinRequest, former: FormerNode) -> None:
+        """Reject a replacement whose jobs would run as another user, unless the user chose that."""
+        before, now = former.service_user, request.default_user
+        listed = self._state_client.state.nodes.get(request.name)
+        if listed and listed.up:  # `AdmitNode` rejects this as a conflict
+            return
+        if before and now and before != now:
+            raise Forbidden(
+                f"{request.name} ran as the user {before}, but would run as {now} on this host",
+                hint=f"To keep the user of its jobs, add --run-as {shlex.quote(before)}. "
+                f"To change it, add --run-as {shlex.quote(now)}.",
+            )
 
     def _gets_key(self, request: JoinRequest) -> bool:
         return request.role == "worker" and self._state_client.state.has(Rule.WORKER_KEYS)
@@ -203,7 +236,8 @@ class AdmissionService:
                 f"the join token is only valid for the {role} role",
                 hint="Start the node without --role."
                 if is_worker
-                else "Start the node with --role worker, or create a join token for a member.",
+                else "Start the node with --role worker, or create a join token for a member "
+                "with --role auto.",
             )
 
     def _check_request(self, request: JoinRequest) -> None:
@@ -269,6 +303,20 @@ class AdmissionService:
         if name in voters and name not in self._state_client.state.nodes:
             return True
         return name in self._abandoned()
+
+
+def _requested_role(request: JoinRequest, token: JoinToken, former: FormerNode | None) -> NodeRole:
+    """Return the role of a request, which may leave it to the token and to the replaced node."""
+    if token.role == "worker" and request.accepts_worker_role:
+        return "worker"
+    if token.role != "auto" or not request.inherits_role:
+        return request.role
+    if request.was_worker:
+        return "worker"
+    # A token for this name was created with the former role, or with one that the user chose.
+    if former is None or token.name == request.name:
+        return request.role
+    return former.role
 
 
 def _hint_after_refusal(opened: OpenedRequest, *, is_name_taken: bool) -> str:

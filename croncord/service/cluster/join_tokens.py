@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import name_errors
-from croncord.domain.node_model import JoinToken, Node
+from croncord.domain.node_model import JoinToken, Node, NodeRole
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
 from croncord.operations import Input
@@ -26,6 +26,7 @@ from croncord.operations.join_tokens import (
     JoinTokenRef,
     JoinTokenView,
     NewJoinToken,
+    ReplacedNodeView,
 )
 from croncord.protocol.join import WORKER_TOKEN_ID, Invitations, ca_fingerprint
 from croncord.service.auth.rbac import Caller
@@ -33,6 +34,7 @@ from croncord.service.cluster.admission import host_of, inviting
 from croncord.service.cluster.worker_token import cannot_revoke
 from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.former_nodes import FormerNode, former_node
 from croncord.state.cluster.join_tokens import PutJoinToken, RevokeJoinToken
 from croncord.state.cluster.worker_orders import members_of
 from croncord.text.timestamps import iso_utc
@@ -86,6 +88,10 @@ class JoinTokenService:
         if errors := list(_errors(wanted)):
             raise Invalid(errors)
         drawn = inviting(self._invitations).make()
+        state = await self._state_client.read()
+        former = former_node(state, wanted.name) if wanted.name and not wanted.is_for_pool else None
+        if former:
+            wanted = _with_defaults_of(former, wanted)
 
         def command(at: datetime) -> PutJoinToken:
             token = JoinToken(
@@ -107,14 +113,17 @@ class JoinTokenService:
         token: JoinToken = await self._state_client.propose(command, draws_secret=True)
         pins_ca = self._tls_auto and bool(self._authority())
         value = f"{drawn.token}.{ca_fingerprint(self._authority())}" if pins_ca else drawn.token
+        replaced = _replaced_view(former, state.nodes.get(token.name)) if former else None
+        role = _role_option(token, wanted, former)
         return JoinTokenAnswer(
             **msgspec.structs.asdict(token_view(token)),
             token=value,
             pins_ca=pins_ca,
             uses=token.uses_left,
-            join_command=self._join_command(value, token),
-            command=self._command(value, token),
-            settings=self._settings(value, token),
+            join_command=self._join_command(value, token, role, replaced),
+            command=self._command(value, token, role),
+            settings=self._settings(value, token, role),
+            replaces=replaced,
         )
 
     @implements(LIST_JOIN_TOKENS)
@@ -144,27 +153,34 @@ class JoinTokenService:
             lambda at: RevokeJoinToken(at=at, by=caller.name, token_id=given.id)
         )
 
-    def _join_command(self, value: str, token: JoinToken) -> str:
+    def _join_command(
+        self, value: str, token: JoinToken, role: NodeRole | None, replaced: ReplacedNodeView | None
+    ) -> str:
         if self._is_on_one_machine():
             return ""
         arguments = ["croncord", "join", *self._urls(), "--token", value]
         if self._needs_certificate(token):
             arguments += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
-        if token.role != "auto":
-            arguments += ["--role", token.role]
+        if role:
+            arguments += ["--role", role]
         if name := _exact_name(token):
             arguments += ["--name", name]
+        if replaced and replaced.service_user:
+            arguments += ["--run-as", replaced.service_user]
+        # On the host of a running node, the command must remain safe to repeat.
+        if replaced and not replaced.is_up:
+            arguments.append("--replace-data")
         return shlex.join(arguments)
 
-    def _command(self, value: str, token: JoinToken) -> str:
+    def _command(self, value: str, token: JoinToken, role: NodeRole | None) -> str:
         arguments = ["croncord", "serve"]
         for url in self._urls():
             arguments += ["--join", url]
         if self._needs_certificate(token):
             arguments += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
-        if token.role == "worker":
-            arguments += ["--role", "worker"]
-        elif self._tls_auto:
+        if role := _role_setting(token, role):
+            arguments += ["--role", role]
+        if self._tls_auto and token.role != "worker":
             arguments.append("--tls-auto")
         if self._is_on_one_machine():
             arguments += self._options_beside_members(token)
@@ -172,15 +188,15 @@ class JoinTokenService:
             arguments += ["--name", name]
         return f"CRONCORD_JOIN_TOKEN={value} {shlex.join(arguments)}"
 
-    def _settings(self, value: str, token: JoinToken) -> str:
+    def _settings(self, value: str, token: JoinToken, role: NodeRole | None) -> str:
         if self._is_on_one_machine():
             return ""
         lines = [f"join = {json.dumps(self._urls())}", f'join_token = "{value}"']
         if self._needs_certificate(token):
             lines += [f'tls_{name} = "/etc/croncord/{name}.pem"' for name in ("cert", "key")]
-        if token.role == "worker":
-            lines.append('role = "worker"')
-        elif self._tls_auto:
+        if role := _role_setting(token, role):
+            lines.append(f'role = "{role}"')
+        if self._tls_auto and token.role != "worker":
             lines.append("tls_auto = true")
         if name := _exact_name(token):
             lines.append(f"name = {json.dumps(name, ensure_ascii=False)}")
@@ -220,6 +236,43 @@ class JoinTokenService:
     def _members(self) -> list[Node]:
         state = self._state_client.state
         return [state.nodes[name] for name in members_of(state)]
+
+
+def _with_defaults_of(former: FormerNode, wanted: NewJoinToken) -> NewJoinToken:
+    """Return the request with the terms of the node that it replaces, where it has none.
+
+    A member's role is not fixed by the token, so that `join --role` can still choose another.
+    """
+    wanted = msgspec.structs.replace(wanted, only_for=wanted.only_for or former.only_for)
+    stays_worker = wanted.role == "worker" or (wanted.role == "auto" and wanted.keeps_role)
+    if former.role != "worker" or not stays_worker:
+        return wanted
+    labels = wanted.labels or former.assigned_labels
+    return msgspec.structs.replace(wanted, role="worker", labels=labels)
+
+
+def _replaced_view(former: FormerNode, listed: Node | None) -> ReplacedNodeView:
+    return ReplacedNodeView(
+        role=former.role,
+        service_user=former.service_user or None,
+        is_up=listed is not None and listed.up,
+    )
+
+
+def _role_option(
+    token: JoinToken, wanted: NewJoinToken, former: FormerNode | None
+) -> NodeRole | None:
+    """Return the `--role` of the join command, if it needs one."""
+    if token.role != "auto":
+        return token.role
+    if wanted.keeps_role is False:  # otherwise the host of a worker would join as one again
+        return "auto"
+    return former.role if wanted.keeps_role and former and former.role != "auto" else None
+
+
+def _role_setting(token: JoinToken, option: NodeRole | None) -> NodeRole | None:
+    """Return the `role` that `serve` needs. A voter or observer gets that of its token anyway."""
+    return option if token.role in ("auto", "worker") else None
 
 
 def _exact_name(token: JoinToken) -> str:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from croncord.domain.node_model import Node, NodeRole, RemovedNode
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.state import ClusterState
 
 
@@ -33,6 +34,11 @@ def former_node(state: ClusterState, name: str) -> FormerNode | None:
         only_for=record.only_for,
         assigned_labels=record.assigned_labels or {},
     )
+
+
+def adopted_count(state: ClusterState, name: str) -> int:
+    """Return how many cron jobs and timers the cluster runs for the host with this node name."""
+    return sum(it.node == name and it.phase == "adopted" for it in ADOPTIONS.of(state).values())
 
 
 def with_inheritance(state: ClusterState, record: RemovedNode, node: Node) -> RemovedNode:

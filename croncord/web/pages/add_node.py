@@ -13,6 +13,7 @@ from croncord.operations import ReadInput
 from croncord.operations.join_tokens import USES_MAX, JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import VOTERS_WANTED
 from croncord.service import Caller
+from croncord.state.cluster.former_nodes import former_node
 from croncord.text.parsing import pairs_text, parse_pairs
 from croncord.web import auth
 from croncord.web.charts import Quorum
@@ -54,21 +55,32 @@ class AddNodePage:
         voters = await self._voters(caller)
         own_labels: dict[str, str] = {}
         try:
-            wanted = _token_from(post)
+            wanted = self._replacement_from(post) if "name" in post else _token_from(post)
             if wanted.role != "worker" or not services.replica.state.has(Rule.ADMISSION_TERMS):
                 # The token cannot assign the labels, so the node sets them itself.
                 own_labels, wanted = wanted.labels, msgspec.structs.replace(wanted, labels={})
             token = await services.join_tokens.create(caller, JoinTokenCreation(body=wanted))
         except (Invalid, Conflict) as error:
-            return await self.show(request, RejectedForm("node", error, post))
+            return await self.show(
+                request, RejectedForm("replace" if "name" in post else "node", error, post)
+            )
         labels = (pairs_text({key: value}) for key, value in own_labels.items())
         context = {
             "token": token,
             "assigned_labels": pairs_text(token.labels),
             "label_options": "".join(f" --label={shlex.quote(it)}" for it in labels),
             "voting": voting_text(voters, token.uses) if token.role == "auto" else "",
+            "replacement": "",
         }
+        if token.replaces:  # the number of voters stays the same
+            context |= {"voting": "", "replacement": token.replaces.summary(token)}
         return await self._frame.page(request, "join_command.html", context)
+
+    def _replacement_from(self, post: Form) -> NewJoinToken:
+        name = text_of(post, "name")
+        if former_node(self._frame.services.replica.state, name) is None:
+            raise Invalid([FieldError("name", f"the cluster has had no node named {name[:128]!r}")])
+        return NewJoinToken(name=name, keeps_role=True)
 
     async def _voters(self, caller: Caller) -> int:
         return quorum_of(await self._frame.services.cluster.show(caller, ReadInput())).voters

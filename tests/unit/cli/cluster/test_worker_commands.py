@@ -322,3 +322,18 @@ def test_events_name_a_worker_that_gets_a_key_and_nothing_else(node):
     node.backend.services.watch(events.append)
     node.do(exchange_secret_for_key(node.backend, "w1"))
     assert [{**it, "index": 0} for it in events] == [{"index": 0, "kind": "node", "name": "w1"}]
+
+
+@pytest.mark.parametrize(
+    ("options", "role", "option"),
+    [([], "worker", "--role worker"), (["--role", "auto"], "auto", "--role auto")],
+)
+def test_a_token_for_a_removed_worker_has_its_role_unless_another_is_given(
+    croncord, node, options, role, option
+):
+    node.do(join(node.backend, "w1"))
+    node.do(node.backend.do(RemoveNode(at=node.backend.clock.now(), name="w1")))
+    _, out, err = croncord("cluster", "join-token", "--name", "w1", "--format", "join", *options)
+    assert out.endswith(f"{option} --name w1 --replace-data\n")
+    assert [it.role for it in node.state.join_tokens.values() if it.name] == [role]
+    assert err.endswith("Next, run the `croncord join` command above as root on the host of w1.\n")

@@ -2,9 +2,11 @@ import html
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.operations.nodes import NodeRemoval
 from croncord.service.cluster.membership import MembershipService
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.web.pages.add_node import voting_text
 from tests.support.backend.services import ADMIN
@@ -138,3 +140,17 @@ async def test_with_a_public_url_no_page_links_to_a_node(page_client, backend):
     await backend.do(SetPublicUrl(at=backend.clock.now(), url="https://cron.example"))
     for path in ("/", "/nodes", "/cluster", "/cluster/drill"):
         assert link not in await page_client.text(path)
+
+
+async def test_the_command_that_replaces_a_node_has_its_role_and_user(page_client, backend):
+    await join(backend, "w1")
+    as_root = replace(backend.replica.state.nodes["w1"], service_user="root")
+    await backend.do(PutNode(at=backend.clock.now(), node=as_root))
+    await backend.services.get(MembershipService).remove(ADMIN, NodeRemoval(name="w1"))
+    await page_client.sign_in()
+    page = await (await page_client.post("/cluster/join-token", name="w1")).text()
+    check_html(page)
+    assert "--role worker --name w1 --run-as root --replace-data" in page
+    assert "a worker that ran as the user root" in page
+    page = await refused(await page_client.post("/cluster/join-token", name="w9"))
+    assert "has had no node named" in page
