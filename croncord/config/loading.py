@@ -47,6 +47,7 @@ def load_settings(
     config_file: Path | None,
     *,
     place_of: Callable[[Path], StoredIdentity] = no_stored_identity,
+    default_name: str = "",
 ) -> Settings:
     """Merge and validate the settings from all sources. Raises ConfigError.
 
@@ -56,7 +57,8 @@ def load_settings(
     data_dir = _data_dir(given, environment)
     known = place_of(data_dir)
     _check_owner(given.get("name"), known.identity.name, data_dir)
-    merged = {"name": known.identity.name or socket.gethostname(), "data_dir": str(data_dir)}
+    name = known.identity.name or default_name or socket.gethostname()
+    merged = {"name": name, "data_dir": str(data_dir)}
     merged |= _addresses(given, known) | standard_spelling(Settings, given)
     try:
         settings = msgspec.convert(merged, Settings, strict=False, dec_hook=_path)

@@ -57,22 +57,20 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
     for name, content in files.items():
         first.put(name, content)
     first(check)
-    for shell in (*old, worker):
+    for shell in old:
         shell("systemctl stop croncord")
     restore, init = restore.splitlines()
     printed = first(restore).stderr
     first.twice(init)
     *members, of_worker = re.findall(r"^  (croncord cluster join-token .*)$", printed, re.MULTILINE)
-    for shell, command in zip(new[1:], members[1:], strict=True):
+    for shell, command in zip(new[1:], members, strict=True):
         shell.install(install)
         shell.twice(first(command).stdout)
-    join = first(of_worker).stdout.strip()
-    assert "--replace-data" in worker(join, status=6).stderr
-    worker.twice(f"{join} --replace-data")
+    worker.twice(first(of_worker).stdout)
     worker("test -d /var/lib/croncord/job-home/.ssh")
 
     first(blocks("operate/backup.md", "Check the result")[0])
-    assert first.node_states() == dict.fromkeys(("node2", "node3", "node4", "node5"), "up")
+    assert first.node_states() == dict.fromkeys(("node1", "node2", "node3", "node4"), "up")
     assert "7 characters on node4" in new[2](f"croncord run logs {old_run}").stdout
     run_on_worker(new[1])
     worker.put("old-ca.pem", ca)

@@ -61,7 +61,7 @@ def test_a_member_that_had_joined_becomes_the_first_member(members):
         shell(STOP)
     printed = joined(RESTORE).stderr
     (token,) = re.findall(r"^  (croncord cluster join-token .*)$", printed, re.MULTILINE)
-    founder(f"{joined(token).stdout.strip()} --replace-data")
+    founder(joined(token).stdout)
     check_cluster(members, {"report"})
     assert joined.get(f"{DATA}/cluster-ca.pem") == ca
     assert not joined(f"find {DATA} ! -user croncord").stdout

@@ -148,3 +148,53 @@ def test_a_worker_joins_with_the_user_of_a_drop_in_and_changes_it(lab, member):
     assert run(member, "there") == "root"
     worker(f"{join} --run-as fresh")
     assert run(member, "there") == "fresh"
+
+
+def reinstall(host):
+    """Make it a new host, which has only the package."""
+    host(f"""
+        systemctl stop croncord; umount {DATA} || true
+        apt-get purge --yes croncord
+        rm -rf /etc/systemd/system/croncord.service* /etc/croncord {DATA}; systemctl daemon-reload
+    """)
+    host.install(INSTALL)
+
+
+def printed_join(member, name):
+    wait_for(lambda: member.node_states().get(name) != "up", 60, f"{name} to be down")
+    return member(f"croncord cluster join-token --name {name}").stdout.strip()
+
+
+def test_a_replaced_root_host_runs_as_root_and_stays_a_worker(lab, member):
+    worker = Shell(lab, lab.hosts[1])
+    worker("croncord service --run-as root")
+    assert run(member, "there") == "root"
+    reinstall(worker)
+    join = printed_join(member, "node2")
+    error = worker(join.replace("--run-as root", ""), status=2).stderr
+    assert "node2 ran as the user root, but would run as croncord" in error
+    assert "as a worker" in worker(join).stdout
+    assert run(member, "there") == "root"
+
+    worker(f"systemctl stop croncord; echo damaged >{DATA}/worker.key")
+    assert "as a worker" in worker(printed_join(member, "node2")).stdout
+    assert run(member, "there") == "root"
+    worker(f"test ! -e {DATA}/cluster.secret")
+
+
+def test_a_restore_on_a_new_host_gets_the_name_and_the_user_of_the_member(lab, member):
+    member("croncord service --run-as root")
+    assert run(member, "who") == "root"
+    member(blocks("operate/backup.md", "Create a backup")[0])
+    member(blocks("operate/backup.md", "Back up the cluster secret separately")[0])
+    reinstall(member)
+    member("hostname spare")
+    _, check, restore = blocks("operate/backup.md", "Restore on a new host")
+    assert "as node1" in member(check).stdout
+    printed = member(restore)
+    assert "croncord cluster init --run-as root" in printed.stderr
+    assert run(member, "who") == "root"
+
+    worker = Shell(lab, lab.hosts[1])
+    assert "as a worker" in worker(printed_join(member, "node2")).stdout
+    assert run(member, "there") == "root"

@@ -138,7 +138,7 @@ class Advice:
         stop = " with `systemctl stop croncord`" if self._is_service else ""
         where = " in a container with this node's volume" if is_main_process_of_container() else ""
         return (
-            f"{found} To restore it, stop all nodes{stop}, run {self._restore_command(file)}{where}, "
+            f"{found} To restore it, stop all members{stop}, run {self._restore_command(file)}{where}, "
             "and follow the steps that it prints."
         )
 

@@ -41,9 +41,11 @@ from croncord.daemon.recovery.restore_plan import (
     secrets_in_backup,
     unreadable_secrets,
 )
+from croncord.daemon.recovery.restored_user import RestoredUser, choose_user
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, open_backup
 from croncord.daemon.setup.ownership import service_user
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting
+from croncord.daemon.setup.user_effects import about_missing_entries
 from croncord.daemon.stored_ca import store_ca
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Header
@@ -51,12 +53,13 @@ from croncord.domain.model import join_names
 from croncord.domain.node_model import Node
 from croncord.domain.retention import RetentionLimits
 from croncord.errors import CronCordError, ScheduleError
-from croncord.features.backups.cli import described, print_backup
+from croncord.features.backups.cli import described, print_backup, warn_if_local
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
 from croncord.scheduler.zone_keeper import prepare_restore
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.cluster.former_nodes import adopted_count
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
 from croncord.state.state import ClusterState
@@ -76,7 +79,8 @@ _EXAMPLE = """examples:
       restore on a new host
 
 Restore on only ONE node. The command prints how to start that node and how to add the others.
-If you run it as root, it creates all files as the user that runs the node.
+If you run it as root, it creates all files as the user that runs the node. The service gets the
+user of the member that it replaces, unless you have chosen one for it.
 
 Runs that were scheduled between the backup and the restore are recorded as skipped and do not
 start. Runs that were active at the time of the backup are marked as lost or skipped. All users
@@ -127,7 +131,8 @@ def add_restore(verbs: Verbs[Any]) -> None:
     add("--data-dir", metavar="DIR", help="data directory, same as in `croncord serve`")
     add(
         "--name",
-        help="name of this node, same as in `croncord serve` (default: its last name, or the host name)",
+        help="name of this node, same as in `croncord serve` (default: its last name; on a new host, the host name if "
+        "the backup has such a node, or else the member that wrote the backup)",
     )
     add("--http", metavar="HOST:PORT", help="HTTP listen address, same as in `croncord serve`")
     add("--raft", metavar="HOST:PORT", help="Raft listen address, same as in `croncord serve`")
@@ -188,21 +193,14 @@ def restore(args: argparse.Namespace) -> int:
     if args.dry_run and not any(getattr(args, name) for name in _RESTORE_OPTIONS):
         _print_file_check(args, backup, reader)
         return 0
-    inputs = read_inputs(args)
+    inputs = read_inputs(args, backup)
     data_dir = inputs.settings.data_dir
     with explaining_file_errors(data_dir), inspecting(data_dir):
         plan = plan_restore(args, inputs, backup)
     if args.dry_run:
-        _print_dry_run(args, inputs.settings, backup.header, reader, plan)
+        _print_dry_run(args, inputs.settings, backup, reader, plan)
     else:
         _restore(args, inputs, backup, reader)
-    if ADOPTIONS.of(state):
-        note(
-            "warning: hosts keep the adoptions and releases of cron jobs and timers that were made "
-            "after the backup. An entry that was released since can run twice until its node is "
-            "checked, so keep the cluster paused until all nodes have joined. Then run `croncord "
-            "discover list --state conflict` to find entries that nothing runs."
-        )
     return 0
 
 
@@ -212,6 +210,7 @@ def _restore(
     settings, state, header = inputs.settings, backup.state, backup.header
     data_dir, old_nodes = settings.data_dir, dict(state.nodes)
     replaced = DataDir(data_dir).replaced_dir(SystemClock().now()) if args.replace_data else None
+    user = choose_user(settings, backup)
     skipped_until = header.at if args.catch_up else SystemClock().now()
     prepare_restore(state, settings.name, header.at, skipped_until)
     _load_schedules(state)
@@ -223,50 +222,54 @@ def _restore(
             kept = asyncio.run(keep_history(replaced, data_dir, backup)) if replaced else []
             done = asyncio.run(_make(args, file, settings, backup, kept))
             _store_node_files(settings, plan)
+    user.apply()
     if settings.bootstrap_token_file and "bootstrap" not in state.tokens:
         note(
             f"warning: the token in {settings.bootstrap_token_file} becomes an admin token at the "
             "first start. If you had revoked it, replace it in that file on every member first."
         )
-    absent = (node for name, node in old_nodes.items() if name not in state.nodes)
+    absent = [node for name, node in old_nodes.items() if name not in state.nodes]
     done["join_token_commands"] = join_token_commands(absent)
     leftovers = _leftovers(args, settings, header)
     moved_to = str(replaced) if str(replaced) in leftovers else None
     if args.json:
         files = {"replaced_dir": moved_to, "leftovers": leftovers, "kept": kept}
-        print_json({**described(header, reader), **done, **_plan_fields(plan), **files})
+        node = {"name": settings.name, "former_user": user.former or None}
+        print_json({**described(header, reader), **done, **_plan_fields(plan), **files, **node})
+        _print_host_warnings(settings.name, state, user)
         return
-    _print_result(settings, header, reader, done)
+    _print_result(settings, header, done)
     if moved_to:
-        note(f"Moved the previous data to {moved_to}.")
         _print_history(header, Path(moved_to), kept)
-    if "ledger" not in kept:
-        note(
-            f"Job statuses are those of {iso_utc(header.at)}. Check the jobs that failed after that "
-            "time, and close their alerts yourself."
-        )
     _print_credentials(settings, header, plan)
-    _print_first_start(args, settings, old_nodes.get(settings.name))
-    _print_other_nodes(settings, done)
+    if "ledger" not in kept:
+        note("Check the jobs that failed after the backup, and close their alerts yourself.")
+    _print_files(args, header, leftovers)
+    _print_predecessor(settings.name, old_nodes.get(settings.name))
+    _print_host_warnings(settings.name, state, user)
+    _print_other_nodes(settings, absent, done["autonomous_nodes"])
+    _print_later_steps(state)
+    _print_first_start(args, settings, user)
+
+
+def _print_files(args: argparse.Namespace, header: Header, leftovers: list[str]) -> None:
     if header.automatic:
         note(
-            f"Keep the old cluster's backups in {printable(str(args.file.absolute().parent))} until you have "
-            "checked the new cluster and it has its own. They do not expire."
+            f"Keep the old cluster's backups in {printable(str(args.file.absolute().parent))} until "
+            "the new cluster has its own. They do not expire."
         )
     if leftovers:
-        note(
-            "These contain old data or a cluster secret. Delete them from this host when you no longer need them:"
-        )
+        note("These contain old data or a cluster secret. Delete them when the cluster works:")
     for path in leftovers:
         note(f"  {printable(path)}")
 
 
 def _print_history(header: Header, replaced: Path, kept: list[str]) -> None:
     in_backup = {"ledger": header.ledger, "logs": header.output, "audit": header.ledger}
+    if titles := [title for name, title in HISTORY_NAMES.items() if name in kept]:
+        note(f"The restored cluster keeps this node's {', and its '.join(titles)}.")
     for name, title in HISTORY_NAMES.items():
-        if name in kept:
-            note(f"The restored cluster keeps this node's {title}.")
-        elif not in_backup[name] and (replaced / name).exists():
+        if name not in kept and not in_backup[name] and (replaced / name).exists():
             note(f"The restored cluster starts without the {title} in {replaced / name}.")
 
 
@@ -390,7 +393,7 @@ def _load_schedules(state: ClusterState) -> None:
 
 def _print_file_check(args: argparse.Namespace, backup: Backup, reader: BackupReader) -> None:
     """Report an intact file. That is a success on any host, whatever a restore there would need."""
-    secret = _host_secret(args)
+    secret = _host_secret(args, backup)
     unreadable = unreadable_secrets(backup.state, [secret] if secret else [])
     if args.json:
         readable = None if unreadable and not secret else not unreadable
@@ -411,10 +414,10 @@ def _print_file_check(args: argparse.Namespace, backup: Backup, reader: BackupRe
     )
 
 
-def _host_secret(args: argparse.Namespace) -> bytes | None:
+def _host_secret(args: argparse.Namespace, backup: Backup) -> bytes | None:
     """Return the secret of this host's node; None if there is none that this user can read."""
     try:
-        inputs = read_inputs(args)
+        inputs = read_inputs(args, backup)
         with inspecting(inputs.settings.data_dir):
             return inputs.configured_secret or DataDir(inputs.settings.data_dir).secret()
     except (CronCordError, OSError):
@@ -422,19 +425,25 @@ def _host_secret(args: argparse.Namespace) -> bytes | None:
 
 
 def _print_dry_run(
-    args: argparse.Namespace, settings: Settings, header: Header, reader: BackupReader, plan: Plan
+    args: argparse.Namespace, settings: Settings, backup: Backup, reader: BackupReader, plan: Plan
 ) -> None:
+    header = backup.header
     if args.json:
         checks = {"checked": "restore", **_plan_fields(plan)}
         print_json({"file": str(args.file), **described(header, reader), **checks})
         return
     echo(f"The backup {args.file} is intact. Nothing was changed.")
     print_backup(header, reader)
-    echo(
-        f"It can be restored to {settings.data_dir} as {settings.name}. Stop every node of the old "
-        "cluster, then run this command without --dry-run."
-    )
+    echo(f"It can be restored to {settings.data_dir} as {settings.name}.")
     _print_losses(header, plan)
+    _print_predecessor(settings.name, backup.state.nodes.get(settings.name))
+    _print_host_warnings(settings.name, backup.state, choose_user(settings, backup))
+    if ADOPTIONS.of(backup.state) and not args.paused:
+        note(
+            "If you have released a cron job or timer since the backup, add --paused. Otherwise it "
+            "can run twice until its node has joined."
+        )
+    note("Next, stop every member of the old cluster, and run this command without --dry-run.")
 
 
 def _plan_fields(plan: Plan) -> dict[str, bool]:
@@ -442,10 +451,8 @@ def _plan_fields(plan: Plan) -> dict[str, bool]:
 
 
 def _print_credentials(settings: Settings, header: Header, plan: Plan) -> None:
-    where = _secret_file(settings)
-    if plan.keeps_secret:
-        note(f"The cluster keeps its old secret, in {where}.")
-    else:
+    if not plan.keeps_secret:
+        where = _secret_file(settings)
         note(f"The cluster secret is in {where}. Store a copy separately from your backups.")
     if plan.keeps_ca:
         note("The cluster keeps its CA, so clients can keep their CA certificate.")
@@ -454,8 +461,7 @@ def _print_credentials(settings: Settings, header: Header, plan: Plan) -> None:
 
 def _print_losses(header: Header, plan: Plan) -> None:
     note(
-        f"Changes made after {iso_utc(header.at)}, such as to jobs, users, tokens and secrets, are lost in "
-        "the restored cluster."
+        f"Changes made after {iso_utc(header.at)}, such as to jobs, users, tokens and secrets, are lost."
     )
     if not plan.are_secrets_readable:
         note("Secrets in the backup cannot be decrypted, so you must set them again.")
@@ -467,64 +473,92 @@ def _print_losses(header: Header, plan: Plan) -> None:
         note("With its new secret the cluster gets a new CA. Give clients the new CA certificate.")
 
 
-def _print_result(
-    settings: Settings, header: Header, reader: BackupReader, done: dict[str, Any]
-) -> None:
+def _print_result(settings: Settings, header: Header, done: dict[str, Any]) -> None:
     echo(
-        f"Restored the backup to {settings.data_dir} as {settings.name}, the first node of a new cluster."
+        f"Restored {plural(header.jobs, 'job')} to {settings.data_dir} as {settings.name}, the first "
+        "node of a new cluster."
+        + ("" if header.ledger else " The run history is not in this backup.")
     )
-    print_backup(header, reader)
+    warn_if_local(header)
     echo(
         f"Marked {plural(done['lost'], 'running run')} as lost and "
         f"{plural(done['not_launched'], 'queued run')} as skipped. Also skipped "
         f"{plural(done['skipped'], 'run')} scheduled between the backup and now."
     )
     if done["unreported"]:
-        echo(f"Marked {plural(done['unreported'], 'unreported run')} of autonomous jobs as lost.")
-    if nodes := done["autonomous_nodes"]:
-        note(
-            f"The autonomous jobs of {join_names(nodes)} stay with each node until it has joined the new "
-            "cluster, because it may still be running them. Their times until then are lost, and are not "
-            "caught up. If a node will not return, stop it, then run `croncord job reclaim NAME` for its jobs."
+        echo(
+            f"Marked {plural(done['unreported'], 'unreported run')} of autonomous jobs as lost. "
+            "A host that returns reports its results."
         )
 
 
-def _print_first_start(args: argparse.Namespace, settings: Settings, before: Node | None) -> None:
-    """Print how to start the restored node; `before` is the node of that name in the backup."""
+def _print_predecessor(name: str, before: Node | None) -> None:
+    """`before` is the node of that name in the backup."""
+    if before is None:
+        note(f"The backup has no node named {name}, so this node replaces none of them.")
+        return
+    if before.role == "worker":
+        note(f"warning: {name} was a worker, and becomes a member. For another name, add --name.")
+    if old_settings := own_settings(before):
+        note(f"In the old cluster, {name} had these settings: {printable(old_settings)}")
+
+
+def _print_host_warnings(name: str, state: ClusterState, user: RestoredUser) -> None:
+    for text in (user.message, about_missing_entries(name, adopted_count(state, name))):
+        if text:
+            note(printable(text))
+
+
+def _print_other_nodes(settings: Settings, absent: list[Node], autonomous: list[str]) -> None:
+    if peers := [peer.name for peer in settings.peers if peer.name != settings.name]:
+        note(f"After {settings.name}, start {', '.join(peers)}, but {rejoin_advice(settings.name)}")
+    if absent:
+        note("After the start, run these here. Each prints the command for the host of its node:")
+    for command in join_token_commands(absent, names_users=True):
+        note(f"  {printable(command)}")
+    if others := [name for name in autonomous if name != settings.name]:
+        note(
+            f"The autonomous jobs of {join_names(others)} stay with each node until it has joined. "
+            "If one will not return, stop it, then run `croncord job reclaim NAME` for its jobs."
+        )
+
+
+def _print_later_steps(state: ClusterState) -> None:
+    if ADOPTIONS.of(state):
+        note(
+            "When all nodes have joined, `croncord discover list --state conflict` shows the cron "
+            "jobs and timers that were adopted or released after the backup."
+        )
+    if state.paused:
+        note("The cluster is paused until you run `croncord cluster resume`.")
+
+
+def _print_first_start(args: argparse.Namespace, settings: Settings, user: RestoredUser) -> None:
     if settings.peers or service_user(settings.data_dir) is None:
         note(
             f"Next, start {settings.name} with `croncord serve` or its service, with the same settings."
         )
-    else:
-        command = ["croncord", "cluster", "init"]
-        for name in ("config", "name", "http", "raft", "secret_file"):
-            if value := getattr(args, name):
-                command += [f"--{name.replace('_', '-')}", str(value)]
-        note(f"Next, start {settings.name} as the first member:")
-        note(f"  {shlex.join(command)}")
-    if before is None:
-        note(f"The backup has no node named {settings.name}, so this node replaces none of them.")
-    elif old_settings := own_settings(before):
-        note(f"In the old cluster, {settings.name} had these settings: {printable(old_settings)}")
+        return
+    command = ["croncord", "cluster", "init"]
+    for name in ("config", "name", "http", "raft", "secret_file"):
+        if value := getattr(args, name):
+            command += [f"--{name.replace('_', '-')}", str(value)]
+    if user.run_as:
+        command += ["--run-as", user.run_as]
+    note(f"Next, start {settings.name} as the first member:")
+    note(f"  {printable(shlex.join(command))}")
 
 
-def _print_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
-    if peers := [peer.name for peer in settings.peers if peer.name != settings.name]:
-        note(f"Then start {', '.join(peers)}, but {rejoin_advice(settings.name)}")
-    if commands := done["join_token_commands"]:
-        note("The other members and workers must join again. Create their tokens on this host:")
-        for command in commands:
-            note(f"  {printable(command)}")
-        note(
-            "Each prints the command to run on the node's host. Add --replace-data to `croncord join` on a host "
-            "that still has its old data."
-        )
-
-
-def join_token_commands(nodes: Iterable[Node]) -> list[str]:
+def join_token_commands(nodes: Iterable[Node], *, names_users: bool = False) -> list[str]:
     """Return one shell line per node, members first. Identical ephemeral workers share one."""
     ordered = sorted(nodes, key=lambda node: (node.role == "worker", node.name))
-    return list(dict.fromkeys(map(_command, ordered)))
+    lines = (_command(node) + (_user_comment(node) if names_users else "") for node in ordered)
+    return list(dict.fromkeys(lines))
+
+
+def _user_comment(node: Node) -> str:
+    is_kept = node.service_user and not node.ephemeral_seconds
+    return f"  # runs as {node.service_user}" if is_kept else ""
 
 
 def _command(node: Node) -> str:

@@ -5,6 +5,8 @@ A dry run and a restore both call `plan_restore`.
 
 import argparse
 import os
+import socket
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -76,9 +78,9 @@ def find_data_dir(args: argparse.Namespace) -> Path:
     return configured_data_dir({"data_dir": args.data_dir}, os.environ, config)
 
 
-def read_inputs(args: argparse.Namespace) -> Inputs:
+def read_inputs(args: argparse.Namespace, backup: Backup) -> Inputs:
     """Read the files before acting as the node's user. Raises ConfigError."""
-    settings, old_file = _settings(args), args.old_secret_file
+    settings, old_file = _settings(args, backup), args.old_secret_file
     return Inputs(
         settings,
         configured_secret=read_secret(settings.secret_file) if settings.secret_file else None,
@@ -86,13 +88,25 @@ def read_inputs(args: argparse.Namespace) -> Inputs:
     )
 
 
-def _settings(args: argparse.Namespace) -> Settings:
+def _settings(args: argparse.Namespace, backup: Backup) -> Settings:
+    """Load the settings. An unnamed new host takes the place of the member that wrote the backup."""
+    nodes = backup.state.nodes
+    if socket.gethostname() not in nodes and backup.header.node in nodes:
+        # Peers are listed by name, and the host name is then the default, as in `croncord serve`.
+        with suppress(ConfigError):
+            if not (settings := _load_settings(args, backup.header.node)).peers:
+                return settings
+    return _load_settings(args, "")
+
+
+def _load_settings(args: argparse.Namespace, default_name: str) -> Settings:
     flags = {name: getattr(args, name) for name in SETTING_OPTIONS}
     load = partial(
         load_settings,
         environment=os.environ,
         config_file=config_file(args.config, args.data_dir, os.environ),
         place_of=_nameless_place_of if args.replace_data and args.name else checked_place_of,
+        default_name=default_name,
     )
     try:
         return load(flags)

@@ -160,6 +160,14 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
     }
 
 
+def warn_if_local(header: Header) -> None:
+    if header.local:
+        note(
+            f"warning: this is the local copy of {header.node}. No quorum confirmed it, so it may "
+            "lack the latest changes."
+        )
+
+
 def print_backup(header: Header, reader: BackupReader) -> None:
     rows = fmt.plural(reader.items.get("rows", 0), "run record")
     access = ", ".join(
@@ -185,11 +193,7 @@ def print_backup(header: Header, reader: BackupReader) -> None:
             ("logs", logs if header.output else "not in this backup"),
         ]
     )
-    if header.local:
-        note(
-            f"warning: this is the local copy of {header.node}. No quorum confirmed it, so it may "
-            "lack the latest changes."
-        )
+    warn_if_local(header)
     if header.key_ids:
         note(
             "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "
