@@ -83,9 +83,9 @@ def test_a_host_that_ran_alone_joins_only_when_its_jobs_may_be_given_up(shells):
     alone.install(blocks("operate/install.md", "Debian")[0])
     alone(blocks("operate/install.md", "Debian")[1])
     alone("echo true | croncord job create mine --script -")
-    join = member("croncord cluster join-token --role observer").stdout.strip()
+    join = member("croncord cluster join-token --role observer --name alone").stdout.strip()
     assert "it has jobs" in alone(join, status=6).stderr
     assert [job["name"] for job in alone.json("job list")] == ["mine"]
     alone("croncord job delete mine")
     assert "Moved the previous data" in alone.twice(join).stderr
-    wait_for(lambda: member.node_states().get(alone.name) == "up", 30, "the new observer")
+    wait_for(lambda: member.node_states().get("alone") == "up", 30, "the new observer")
