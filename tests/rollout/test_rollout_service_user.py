@@ -193,6 +193,7 @@ def test_a_restore_on_a_new_host_gets_the_name_and_the_user_of_the_member(lab, m
     assert "as node1" in member(check).stdout
     printed = member(restore)
     assert "croncord cluster init --run-as root" in printed.stderr
+    assert printed.stdout.endswith("  croncord cluster join-token --name node2\n")
     assert run(member, "who") == "root"
 
     worker = Shell(lab, lab.hosts[1])

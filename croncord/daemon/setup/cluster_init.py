@@ -4,10 +4,12 @@ import argparse
 import asyncio
 import ipaddress
 import socket
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from croncord.cli.format import printable
 from croncord.cli.parser import Verbs
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.setup.host import (
@@ -30,6 +32,7 @@ from croncord.net.addresses import (
 from croncord.node.host.listeners import own_addresses
 from croncord.operations import Input
 from croncord.operations.auth import CREATE_SETUP_LINK, LIST_USERS, PageQuery
+from croncord.operations.nodes import LIST_NODES, AwaitedNode, NodesQuery
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"
 """A documentation address (RFC 5737). It only selects a route; nothing is sent to it."""
@@ -86,7 +89,8 @@ def init(args: argparse.Namespace) -> int:
     host.save(changes)
     status = host.start()
     link = asyncio.run(_setup_link(host)) if status and settings.password_sign_in else None
-    _report(host, settings, link, was_set_up=was_set_up)
+    awaited = asyncio.run(_awaited_nodes(host)) if status else ()
+    _report(host, settings, link, awaited, was_set_up=was_set_up)
     return 0
 
 
@@ -220,7 +224,18 @@ async def _setup_link(host: HostSetup) -> str | None:
     return (await client.call(CREATE_SETUP_LINK, Input())).value.url
 
 
-def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up: bool) -> None:
+async def _awaited_nodes(host: HostSetup) -> Sequence[AwaitedNode]:
+    return (await host.local_client().call(LIST_NODES, NodesQuery())).value.awaited
+
+
+def _report(
+    host: HostSetup,
+    settings: Settings,
+    link: str | None,
+    awaited: Sequence[AwaitedNode],
+    *,
+    was_set_up: bool,
+) -> None:
     secret_file = settings.secret_file or host.node_dir.secret_file
     ca_file = settings.tls_ca or (host.node_dir.authority_file if settings.tls_auto else None)
     verb = "was already set up" if was_set_up else "is set up"
@@ -233,7 +248,12 @@ def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up
     if link:
         lines.append(f"Create the first admin within 15 minutes: {link}")
     options = "" if settings.tls_auto else " --format join"
-    lines.append(f"To add a host: croncord cluster join-token{options} [--role worker]")
+    if awaited:
+        heading = "Next, run these here. Each prints the command for the host of its node:"
+        next_step = "\n  ".join([heading, *(printable(it.command) + options for it in awaited)])
+    else:
+        lines.append(f"To add a host: croncord cluster join-token{options} [--role worker]")
+        next_step = "To see the cron jobs and timers of all nodes: croncord discover list"
     result = {
         "name": settings.name,
         "url": settings.http_url,
@@ -242,6 +262,4 @@ def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up
         "secret_file": str(secret_file),
         "setup_link": link,
     }
-    host.report(
-        result, lines, "To see the cron jobs and timers of all nodes: croncord discover list"
-    )
+    host.report(result, lines, next_step)

@@ -38,7 +38,7 @@ def former_node(state: ClusterState, name: str) -> FormerNode | None:
 
 def adopted_count(state: ClusterState, name: str) -> int:
     """Return how many cron jobs and timers the cluster runs for the host with this node name."""
-    return sum(it.node == name and it.phase == "adopted" for it in ADOPTIONS.of(state).values())
+    return sum(it.node == name and it.is_owned for it in ADOPTIONS.of(state).values())
 
 
 def with_inheritance(state: ClusterState, record: RemovedNode, node: Node) -> RemovedNode:
