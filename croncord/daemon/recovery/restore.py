@@ -519,7 +519,8 @@ def _print_other_nodes(settings: Settings, absent: list[Node], autonomous: list[
     if others := [name for name in autonomous if name != settings.name]:
         note(
             f"The autonomous jobs of {join_names(others)} stay with each node until it has joined. "
-            "If one will not return, stop it, then run `croncord node remove NAME`."
+            "If one will not return, stop it, then run `croncord node remove NAME`, or `croncord job "
+            "reclaim JOB` for a single job."
         )
 
 
