@@ -228,6 +228,7 @@ def _address(host: Host | None) -> dict[str, Any]:
     if host is None:
         return {}
     node = {key: host["node"][key] for key in ("program", "cluster_id")}
+    node["name"] = host["node"]["name"] or host["name"]
     return {"host": host["host"], "data_dir": host["data_dir"], **node}
 
 

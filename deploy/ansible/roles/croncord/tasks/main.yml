@@ -51,10 +51,15 @@
     - name: Show how to sign in to the web UI
       ansible.builtin.debug:
         msg: >-
-          {{ 'To create the first admin of the web UI, run `sudo croncord setup-link` on ' ~ croncord_cluster.contact.host
-             ~ ', and open the link that it prints.' if croncord_allows_passwords
-             else 'Open the web UI on ' ~ croncord_cluster.contact.host ~ ', and sign in with single sign-on.' }}
+          {{ 'To create the first admin of the web UI, run this as root on ' ~ croncord_member.host
+             ~ ', and open the link that it prints: ' ~ croncord_link_command if croncord_allows_passwords
+             else 'Open ' ~ croncord_member_url ~ ', and sign in with single sign-on.' }}
       vars:
-        croncord_allows_passwords: >-
-          {{ hostvars[croncord_cluster.contact.host].croncord_found.settings.password_sign_in | default(true) }}
+        croncord_member: "{{ croncord_cluster.contact }}"
+        croncord_member_url: "{{ croncord_cluster.nodes[croncord_member.name].http }}"
+        croncord_allows_passwords: "{{ hostvars[croncord_member.host].croncord_found.settings.password_sign_in | default(true) }}"
+        # Without --url, the link has a loopback address. With a host name in it, the CLI needs to be given the token.
+        croncord_link_command: >-
+          CRONCORD_TOKEN_FILE={{ (croncord_member.data_dir ~ '/admin.token') | quote }} croncord setup-link --url {{ croncord_member_url | quote }}
+          {{- ' --ca ' ~ (croncord_member.data_dir ~ '/ca.pem') | quote if croncord_member_url is match('https:') else '' }}
       when: croncord_users.rc | default(1) != 0 or not (croncord_users.stdout | from_json)['items']
