@@ -11,9 +11,9 @@ from tests.recording.scene import Scene, at, node, scene
 from tests.recording.scenes_of_notifications import listened
 
 
-def _silent_for_four_times(**fields) -> tuple[Scene, Job]:
+def silent_for_four_times(level=6, **fields) -> tuple[Scene, Job]:
     cluster = listened("chat")
-    cluster.do(PutNode, node=node("w1", level=6))
+    cluster.do(PutNode, node=node("w1", level=level))
     job = cluster.job("a", autonomous=True, target=Target(nodes=("w1",)), **fields)
     for _ in range(4):
         cluster.tick(job)
@@ -22,7 +22,7 @@ def _silent_for_four_times(**fields) -> tuple[Scene, Job]:
     return cluster, job
 
 
-def _report(cluster: Scene, job: Job, *actions: str) -> None:
+def report_times(cluster: Scene, job: Job, *actions: str) -> None:
     entries = tuple(
         Entry(time=at(60 * number), at=at(60 * number), action=it, job_version=1)
         for number, it in enumerate(actions, 1)
@@ -41,10 +41,10 @@ def _report(cluster: Scene, job: Job, *actions: str) -> None:
 @scene
 def a_backlog_sends_each_event_once() -> Scene:
     """Its older failures are not retried and do not pause the job."""
-    cluster, job = _silent_for_four_times(
+    cluster, job = silent_for_four_times(
         retries=Retries(count=1), pause_after_failures=1, must_end_by="10s"
     )
-    _report(cluster, job, "started", "late", "started", "started")
+    report_times(cluster, job, "started", "late", "started", "started")
     for run in cluster.state.in_order(it for it in cluster.state.runs_of_job(job.id) if it.node):
         cluster.finish(run, RunState.FAILED if run.late_report == "older" else RunState.SUCCEEDED)
     cluster.do(RaiseAlarms, reported=((job.id, at(250)),))
@@ -54,7 +54,7 @@ def a_backlog_sends_each_event_once() -> Scene:
 @scene
 def a_time_without_an_entry_stays_lost() -> Scene:
     """Its failure becomes an ordinary one."""
-    cluster, job = _silent_for_four_times()
-    _report(cluster, job, "overlap")
+    cluster, job = silent_for_four_times()
+    report_times(cluster, job, "overlap")
     cluster.do(RaiseAlarms, reported=((job.id, None),))
     return cluster

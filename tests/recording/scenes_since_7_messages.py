@@ -3,14 +3,17 @@
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import Notification, ProblemChange
+from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.keep_alive import KeepChannelsAlive
 from croncord.state.notifications.reports import ProblemMessage, ReportProblems
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.recording.scene import Scene, at, node, scene
 from tests.recording.scenes_of_jobs import webhook
 from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_since_6_late_reports import report_times, silent_for_four_times
 from tests.recording.scenes_since_6_problems import deliver
 from tests.recording.scenes_since_7_acknowledgments import DAY, fail
 
@@ -44,4 +47,18 @@ def an_acknowledgment_without_a_stored_cause_outlasts_an_equal_failure() -> Scen
     cluster.do(RaiseLevel, level=7)
     fail(cluster, job, "b")
     assert cluster.state.failures.of_job(job.id)[0].acknowledgment
+    return cluster
+
+
+@scene
+def a_backlog_keeps_its_distinct_errors() -> Scene:
+    """A variant of a known error is listed after another error."""
+    cluster, job = silent_for_four_times(level=7)
+    report_times(cluster, job, *["started"] * 4)
+    runs = cluster.state.in_order(it for it in cluster.state.runs_of_job(job.id) if it.node)
+    for run, error in zip(runs, ("at 41 C", "at 42 C", "md0 is degraded", "at 41 C"), strict=True):
+        cluster.finish(run, RunState.FAILED, error=error)
+    cluster.do(RaiseAlarms, reported=((job.id, None),))
+    [late] = (it.notice for it in cluster.state.deliveries.values() if it.notice.is_late_report)
+    assert [it.error for it in late.other_results] == ["md0 is degraded", "at 42 C"]
     return cluster

@@ -276,6 +276,36 @@ class Outage(_Value, frozen=True, kw_only=True):
     more_jobs: int = 0
 
 
+class LateResult(_Value, frozen=True, kw_only=True):
+    """What some runs of a backlog have in common. Fields are named as in `Notification`."""
+
+    run_id: str
+    """The one that was reported last."""
+    attempt: int
+    runs: int = 1
+    first_time: _Moment
+    last_time: _Moment
+    """The first and the last scheduled time."""
+    node: str
+    state: str
+    reason: str = ""
+    exit_code: int | None = None
+    signal: int | None = None
+    detail: str = ""
+    excerpt: str = ""
+    error: str = ""
+
+
+class LateFailures(_Value, frozen=True, kw_only=True):
+    """A job's failed runs that were reported late, for the style `changes`."""
+
+    at: _Moment
+    """Of the last notification that it includes."""
+    runs: int
+    errors: tuple[tuple[str, int], ...]
+    """The distinct errors that it has room for, each with its number of runs."""
+
+
 ChangeStatus = Literal["new", "unstable", "changed", "open", "ended"]
 
 
@@ -294,6 +324,8 @@ class ProblemChange(_Value, frozen=True, kw_only=True):
     ended_at: _Moment | None = None
     change: Annotated[Literal["", "error", "spread"], feature_level.since(7)] = ""
     """For a problem that the channel knows: it has another error, or more work has failed."""
+    late_failures: Annotated[LateFailures | None, feature_level.since(7)] = None
+    """Those of which the channel has not been notified yet."""
 
 
 class ClusterProblem(_Value, frozen=True, kw_only=True):
@@ -390,6 +422,10 @@ class Notification(_Value, frozen=True, kw_only=True):
     """For an alert that a channel has missed and gets later: when its problem began."""
     is_alert_end: Annotated[bool, feature_level.since(7)] = False
     """For `success`: it ends the alert of a job that sends no `recovery`."""
+    other_results: Annotated[tuple[LateResult, ...], feature_level.since(7)] = ()
+    """For a backlog: the results that differ from this run's. A size limit cuts the end."""
+    repeats: Annotated[int, feature_level.since(7)] = 0
+    """For a backlog: how many of the `more` runs had the same result as this one."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from croncord.domain.reasons import reason_words
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.lifecycle import Reason
+from croncord.text.format import plural
 
 OUTAGE: Final = "outage"
 """As `Notification.reason`: the cluster itself has caused the problems."""
@@ -147,6 +148,11 @@ def lead_lines(notification: Notification) -> list[str]:
         lines.append(f"The problem has lasted {_duration([first], notification.at)}.")
     if is_summary(notification) and (cause := _cause(first)):
         lines.append(f"{'The cause was' if first.ended_at else 'Cause'}: {cause}")
+    if late := first.late_failures:
+        lines.append(
+            f"{plural(late.runs, 'run')} that {'was' if late.runs == 1 else 'were'} reported late failed."
+        )
+        lines += _late_errors(first, _lead_cause(notification))
     if notification.reason == OUTAGE:  # "at least": a job records a limited number of missed times
         ago = _span(notification.at - (notification.since or notification.at))
         lines.append(f"The first missed run was due at least {ago} ago.")
@@ -158,14 +164,42 @@ def problem_lines(notification: Notification, timeouts: Timeouts) -> list[str]:
     if not notification.problems:
         return []
     first, lines, listed = notification.problems[0], [], _listed(notification)
-    stated = _cause(first) if is_summary(notification) else _one_line(error_of(notification))
-    causes = {stated: first.name}
+    causes = {_lead_cause(notification): first.name}
     for section, title in _TITLES.items():
         if problems := [it for it in listed if section_of(it) == section]:
             lines += [f"{title.capitalize()}:", *_list(problems, notification, timeouts, causes)]
     if more := _unnamed(notification).total():
         lines.append(f"… and {more} more; see `croncord problem list`.")
     return [*lines, *_advice(notification)]
+
+
+def with_late_errors(problem: ProblemChange, most: int) -> ProblemChange:
+    """Limit the errors of its late failures. The message counts the runs of the others."""
+    late = problem.late_failures
+    if late is None:
+        return problem
+    return replace(problem, late_failures=replace(late, errors=late.errors[:most]))
+
+
+def _lead_cause(notification: Notification) -> str:
+    if is_summary(notification):
+        return _cause(notification.problems[0])
+    return _one_line(error_of(notification))
+
+
+def _late_errors(problem: ProblemChange, stated: str) -> tuple[str, ...]:
+    """Return a line for each error of the late failures, except the cause that is stated."""
+    late = problem.late_failures
+    if late is None:
+        return ()
+    lines = [
+        f"Cause of {plural(runs, 'run')}: {_one_line(error)}"
+        for error, runs in late.errors
+        if _one_line(error) != stated
+    ]
+    if omitted := late.runs - sum(runs for _, runs in late.errors):
+        lines.append(f"Left out: the errors of {plural(omitted, 'run')}; see `croncord run list`.")
+    return tuple(lines)
 
 
 def _advice(notification: Notification) -> Iterator[str]:
@@ -221,11 +255,14 @@ def _list(
     causes: dict[str, str],
 ) -> Iterator[str]:
     """Yield a section's lines. `causes` has the first name of each cause that was stated."""
-    alike: dict[tuple[str, str], list[ProblemChange]] = {}
+    alike: dict[tuple[str, str, tuple[str, ...]], list[ProblemChange]] = {}
     for it in problems:
         cause = "" if it.status == "ended" else _cause(it)
-        alike.setdefault((_words(it, timeouts), cause), []).append(it)
-    for (words, cause), same in alike.items():
+        words = _words(it, timeouts)
+        if it.late_failures:
+            words += f" ({plural(it.late_failures.runs, 'failure')} reported late)"
+        alike.setdefault((words, cause, _late_errors(it, cause)), []).append(it)
+    for (words, cause, late_errors), same in alike.items():
         for part in _in_lines(same):
             line = f"- {', '.join(it.name for it in part)}: {words}{_time(part, notification)}"
             shown = cause
@@ -233,6 +270,7 @@ def _list(
                 shown = min(cause, f"same cause as {causes[cause]}", key=len)
             causes.setdefault(cause, part[0].name)
             yield f"{line}: {shown}" if shown else line
+        yield from (f"  {it}" for it in late_errors)
 
 
 def _in_lines(problems: Sequence[ProblemChange]) -> Iterator[Sequence[ProblemChange]]:

@@ -10,11 +10,17 @@ from typing import Any, NamedTuple
 from msgspec.structs import asdict
 
 from croncord.domain.notifications.alert_rules import alerts_once
+from croncord.domain.notifications.late_results import (
+    KINDS_WITH_LOGS,
+    as_notification,
+    omitted_runs,
+)
 from croncord.domain.notifications.model import (
     AUTONOMOUS,
     KEEP_ALIVE,
     RESOLVING_KINDS,
     Kind,
+    LateResult,
     Notification,
     ProblemChange,
 )
@@ -162,7 +168,7 @@ def text(notification: Notification, link: str = "", facts: JobFacts = _NO_FACTS
     """Return the whole notification as plain text."""
     lines = circumstances(notification, facts)
     return plain_text(
-        notification.kind, headline(notification, facts), lines, link, output(notification)
+        notification.kind, headline(notification, facts), lines, link, output(notification, facts)
     )
 
 
@@ -261,18 +267,44 @@ def _result_lines(notification: Notification, facts: JobFacts) -> list[str]:
     return [f"Cause: {error}"] if error and error not in notification.detail else []
 
 
-def output(notification: Notification) -> str:
+def output(notification: Notification, facts: JobFacts = _NO_FACTS) -> str:
     """Return the log excerpt for people. They need none that only repeats the cause."""
-    logs = log_excerpt(notification)
+    logs = log_excerpt(notification, facts)
     is_cause = notification.kind != "output" and logs.split() == error_of(notification).split()
     return "" if is_cause else logs
 
 
-def log_excerpt(notification: Notification) -> str:
-    """Return the log excerpt if the event has one, without control sequences."""
-    if notification.kind not in ("failure", "lost", "warning", "output"):
+def log_excerpt(notification: Notification, facts: JobFacts = _NO_FACTS) -> str:
+    """Return the log excerpt if the event has one, without control sequences.
+
+    A backlog has a section for each distinct result, in the order in which they began.
+    """
+    if notification.kind not in KINDS_WITH_LOGS:
         return ""
-    return readable(notification.excerpt.rstrip())
+    if not notification.other_results:
+        return readable(notification.excerpt.rstrip())
+    sections = [
+        _section(as_notification(notification, it), _runs_of(it, facts.zone), facts)
+        for it in sorted(notification.other_results, key=lambda it: it.first_time)
+    ]
+    repeats = f" and {notification.repeats} more" if notification.repeats else ""
+    return "\n".join([*sections, _section(notification, f"the last run{repeats}", facts)])
+
+
+def _runs_of(result: LateResult, zone: tzinfo) -> str:
+    first = _clock(result.first_time, zone)
+    if result.runs == 1:
+        return first
+    return f"{result.runs} runs from {first} to {_clock(result.last_time, zone)}"
+
+
+def _section(event: Notification, runs: str, facts: JobFacts) -> str:
+    logs, error = readable(event.excerpt.rstrip()), error_of(event)
+    result = f"{event.state.replace('_', ' ')}{_ending(event, facts)}"
+    lines = [f"--- {runs} on {event.node}: {result}", readable(event.detail)]
+    if error not in logs and error not in event.detail:
+        lines.append(f"Cause: {error}")
+    return "\n".join(filter(None, (*lines, logs)))
 
 
 def link_to(url: str, notification: Notification) -> str:
@@ -360,6 +392,10 @@ def payload(
         "more": notification.more,
         "link": link or None,
     }
+    if notification.other_results:
+        body["other_results"] = [
+            _result_json(notification, it) for it in notification.other_results
+        ]
     if notification.outage is not None:
         body["outage"] = asdict(notification.outage) | {"still_down": notification.still}
     if notification.cluster_problem is not None:
@@ -373,8 +409,19 @@ def _end_reason(notification: Notification) -> str | None:
     return notification.reason if notification.reason in _ENDED else None
 
 
+def _result_json(notification: Notification, result: LateResult) -> dict[str, Any]:
+    return asdict(result) | {
+        "first_time": iso_utc(result.first_time),
+        "last_time": iso_utc(result.last_time),
+        "reason": result.reason or None,
+        "error": error_of(as_notification(notification, result)),
+    }
+
+
 def _problem_json(change: ProblemChange) -> dict[str, Any]:
-    fields = {name: value for name, value in asdict(change).items() if name != "change"}
+    """Late failures are only in the text."""
+    hidden = ("change", "late_failures")
+    fields = {name: value for name, value in asdict(change).items() if name not in hidden}
     return fields | {"since": _iso(change.since), "ended_at": _iso(change.ended_at)}
 
 
@@ -464,11 +511,21 @@ def _autonomy_lines(notification: Notification) -> list[str]:
     if notification.reason == AUTONOMOUS and notification.kind in ("node_down", "no_quorum"):
         return ["Autonomous jobs continue on nodes that are still running, and are reported later."]
     if notification.more and (what := _IN_BACKLOG.get(notification.kind)):
-        command = f"croncord run list --job {shlex.quote(notification.job)}"
-        return [
-            f"{notification.more + 1} runs that were reported late {what}. This is the last one; for the others, run: {command}"
-        ]
+        total = f"{notification.more + 1} runs that were reported late {what}."
+        return [f"{total} {_backlog_contents(notification)}"]
     return []
+
+
+def _backlog_contents(notification: Notification) -> str:
+    omitted = omitted_runs(notification)
+    command = f"croncord run list --job {shlex.quote(notification.job)}"
+    if omitted == notification.more:
+        return f"This is the last one; for the {plural(omitted, 'other')}, run: {command}"
+    if omitted:
+        return f"This message leaves out {omitted} of them; to list all, run: {command}"
+    if notification.other_results:
+        return "This message has each distinct result."
+    return "All had the same result."
 
 
 def _missed(job: str, notification: Notification) -> str:

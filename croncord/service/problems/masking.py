@@ -12,7 +12,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.model import Notification, ProblemChange
+from croncord.domain.notifications.late_results import as_notification
+from croncord.domain.notifications.model import LateResult, Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK
 from croncord.domain.runs.failure_cause import Cause, cause_of, error_of
 from croncord.domain.runs.record import Run
@@ -112,6 +113,11 @@ def masked_notification(
         notification = replace(
             notification, problems=tuple(_masked_change(state, it) for it in notification.problems)
         )
+    if notification.other_results:
+        results = (
+            _masked_result(state, record_of, notification, it) for it in notification.other_results
+        )
+        notification = replace(notification, other_results=tuple(results))
     if not notification.job_id or not (
         notification.excerpt or notification.error or notification.detail or notification.work
     ):
@@ -125,6 +131,13 @@ def masked_notification(
         detail=mask.detail(notification.detail),
         work=mask.work(notification.work),
     )
+
+
+def _masked_result(
+    state: ClusterState, record_of: FindRun, notification: Notification, result: LateResult
+) -> LateResult:
+    event = masked_notification(state, record_of, as_notification(notification, result))
+    return replace(result, excerpt=event.excerpt, error=event.error, detail=event.detail)
 
 
 def _masked_change(state: ClusterState, change: ProblemChange) -> ProblemChange:

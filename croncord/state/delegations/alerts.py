@@ -2,15 +2,24 @@
 """Holds the notifications of an autonomous job while its late reports arrive.
 
 Late runs change failures and alerts like any others. Only their messages wait, so that each kind is
-sent once, with a count. The leader ends the wait, because a node can vanish in the middle.
+sent once, with a count and the distinct results. The leader ends the wait, because a node can vanish
+in the middle.
 """
 
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec.structs import replace
 
+from croncord.domain import feature_level
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job, Value
+from croncord.domain.notifications.late_results import (
+    KINDS_WITH_LOGS,
+    HeldResult,
+    with_other_results,
+    with_result,
+)
 from croncord.domain.notifications.model import AlertState, Notification
 from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.record import Run
@@ -36,6 +45,8 @@ class LateReports(Value, frozen=True, kw_only=True):
     """The last one of each kind."""
     slowest_runs: dict[str, SlowRun] = {}  # noqa: RUF012  # msgspec copies it
     """The successes that may have missed a deadline, which only the leader can compute."""
+    results: Annotated[dict[str, tuple[HeldResult, ...]], feature_level.since(7)] = {}  # noqa: RUF012
+    """The distinct ones of each kind."""
 
 
 LATE_REPORTS = FeatureTable("late_reports", LateReports)
@@ -60,6 +71,9 @@ def hold(state: ClusterState, run: Run, notification: Notification) -> bool:
         return False
     if (earlier := held.notices.get(notification.kind)) and notification.kind != "recovery":
         notification = replace(notification, more=earlier.more + 1)
+    if notification.kind in KINDS_WITH_LOGS and state.has(Rule.LATE_RESULTS):
+        results = with_result(held.results.get(notification.kind, ()), run, notification)
+        held = replace(held, results=held.results | {notification.kind: results})
     LATE_REPORTS.of(state)[run.job_id] = replace(
         held, notices=held.notices | {notification.kind: notification}
     )
@@ -99,7 +113,11 @@ def release(state: ClusterState, job_id: str, deadline: datetime | None, at: dat
     if deadline is not None:
         _notify_deadline(state, job, held, deadline, at)
     is_open = has_open_alert(state, job, at)
-    notifications = [held.notices[it] for it in _ORDER if it in held.notices]
+    notifications = [
+        with_other_results(held.notices[it], held.results.get(it, ()))
+        for it in _ORDER
+        if it in held.notices
+    ]
     if success := held.notices.get("success"):
         notifications.append(replace(success, leaves_alert_open=is_open, still=0, open_failures=0))
     if "recovery" in held.notices and not is_open:

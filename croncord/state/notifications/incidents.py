@@ -91,7 +91,7 @@ def _open(state: ClusterState, channel: str, alert: Notification) -> None:
         return
     wants_end = alert.adoption or wants_recovery(state, notified_job(state, alert.job_id))
     if wants_end and not has_received(state, channel, alert):
-        brief = replace(alert, excerpt="", error="")
+        brief = replace(alert, excerpt="", error="", other_results=())
         INCIDENTS.of(state)[f"{channel}/{incident_key(alert)}"] = brief
 
 

@@ -15,6 +15,7 @@ from croncord.domain.notifications.incidents import (
     problem_key,
     reported_problems,
 )
+from croncord.domain.notifications.late_results import is_late_failure
 from croncord.domain.notifications.model import INCIDENT_TOOLS, Delivery, Notification
 from croncord.domain.notifications.routing import channels_of, kinds_of, style_of
 from croncord.domain.runs.gates import Source
@@ -102,12 +103,22 @@ def _divert_problem(
     if direct != names and opens_incident(notification):
         key = problem_key(notification)
         earlier = NEW_ALERTS.of(state).get(key)
-        NEW_ALERTS.of(state)[key] = notification
+        if not _would_hide_backlog(state, notification, earlier):
+            NEW_ALERTS.of(state)[key] = notification
         if notification.nominal_time is not None:
             note_missed_time(state, key, notification.nominal_time)
         if earlier is not None and earlier.since is not None:
             note_missed_time(state, key, earlier.since)
     return direct
+
+
+def _would_hide_backlog(
+    state: ClusterState, alert: Notification, unseen: Notification | None
+) -> bool:
+    """Whether an alert would replace late failures, which the list of problems does not count."""
+    if unseen is None or not state.has(Rule.LATE_RESULTS):
+        return False
+    return is_late_failure(unseen) and not is_late_failure(alert)
 
 
 def note_missed_time(state: ClusterState, key: str, due: datetime) -> None:

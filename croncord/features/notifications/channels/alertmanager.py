@@ -172,7 +172,7 @@ def _annotations(alert: _Alert, notification: Notification, facts: JobFacts) -> 
     return {
         "summary": summary,
         "description": "\n".join(lines),
-        "logs": log_excerpt(notification),
+        "logs": log_excerpt(notification, facts),
         "acknowledged": _acknowledgment(alert.problems),
     }
 

@@ -21,7 +21,7 @@ NAMES: Final[Mapping[str, Callable[[Message], str]]] = MappingProxyType(
         "event": lambda it: it.notice.kind,
         "headline": lambda it: it.headline,
         "text": lambda it: it.text,
-        "output": lambda it: log_excerpt(it.notice),
+        "output": lambda it: log_excerpt(it.notice, it.facts),
         "job": lambda it: it.notice.job,
         "run": lambda it: it.notice.run_id,
         "state": lambda it: it.notice.state,

@@ -9,7 +9,13 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.model import INCIDENT_TOOLS, Channel, Delivery, Notification
+from croncord.domain.notifications.model import (
+    INCIDENT_TOOLS,
+    Channel,
+    Delivery,
+    LateResult,
+    Notification,
+)
 from croncord.domain.notifications.problem_text import TIMED_OUT, Timeouts
 from croncord.domain.notifications.text import CUT_MARK, JobFacts
 from croncord.domain.runs.lifecycle import RunState
@@ -31,7 +37,11 @@ _CONTINUATION_BYTES: Final = bytes(range(0x80, 0xC0))
 _EXCERPT_LINES: Final = 10
 _LONG: Final = (2000, 64 * 1024)
 _SHORT: Final = (25, 3000)
-"""The most lines and bytes of output in a message."""
+"""The most lines and bytes of one run's output in a message."""
+_BACKLOG_BYTES: Final = 512 * 1024
+"""The results of a backlog share these."""
+
+_Result = Notification | LateResult
 
 
 def base_url(state: ClusterState, node: str) -> str:
@@ -97,25 +107,35 @@ async def with_output(
     notification = delivery.notice
     if notification.kind != "output" or channel.kind in INCIDENT_TOOLS:
         return delivery
-    excerpt = notification.excerpt
-    if len(excerpt) < EXCERPT_CHARACTERS and excerpt.count("\n") + 1 < _EXCERPT_LINES:
-        return delivery  # the excerpt is all of it
-    text = CUT_MARK + excerpt
-    with suppress(CronCordError, TimeoutError):
+    results: list[_Result] = [notification, *notification.other_results]
+    lines_max, bytes_max = _LONG if channel.kind in ("email", "command") else _SHORT
+    bytes_max = min(bytes_max, _BACKLOG_BYTES // len(results))
+    texts = {it.run_id: CUT_MARK + it.excerpt for it in results if _may_be_cut(it.excerpt)}
+    with suppress(TimeoutError):
         async with asyncio.timeout(READ_SECONDS):
-            limits = _LONG if channel.kind in ("email", "command") else _SHORT
-            text = await _log_end(notification, history, logs, *limits) or text
-    return replace(delivery, notice=replace(notification, excerpt=text))
+            for it in (it for it in results if it.run_id in texts):
+                with suppress(CronCordError):
+                    end = await _log_end(it, history, logs, lines_max, bytes_max)
+                    texts[it.run_id] = end or texts[it.run_id]
+    others = tuple(
+        replace(it, excerpt=texts.get(it.run_id, it.excerpt)) for it in notification.other_results
+    )
+    excerpt = texts.get(notification.run_id, notification.excerpt)
+    return replace(delivery, notice=replace(notification, excerpt=excerpt, other_results=others))
+
+
+def _may_be_cut(excerpt: str) -> bool:
+    return len(excerpt) >= EXCERPT_CHARACTERS or excerpt.count("\n") + 1 >= _EXCERPT_LINES
 
 
 async def _log_end(
-    notification: Notification, history: RunHistory, logs: RunLogs, lines_max: int, bytes_max: int
+    result: _Result, history: RunHistory, logs: RunLogs, lines_max: int, bytes_max: int
 ) -> str:
-    while (run := history.get(notification.run_id)) is not None and not run.log.bytes:
+    while (run := history.get(result.run_id)) is not None and not run.log.bytes:
         await asyncio.sleep(0.1)  # a ping's log is attached after its result
     if run is None:
         return ""
-    key, holders = LogKey(run.id, notification.attempt), run.replicas
+    key, holders = LogKey(run.id, result.attempt), run.replicas
     offset = await logs.tail_offset(key, lines_max + 1, holders=holders)
     end = bytearray()
     async for chunk in logs.read(key, holders=holders, offset=offset, expected_bytes=run.log.bytes):

@@ -126,6 +126,6 @@ def _details(message: Message) -> dict[str, str]:
         "run": notification.run_id,
         "node": notification.node,
         "circumstances": "\n".join(message.lines),
-        "output": log_excerpt(notification),
+        "output": log_excerpt(notification, message.facts),
     }
     return {name: value for name, value in details.items() if value}

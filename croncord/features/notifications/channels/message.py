@@ -1,11 +1,12 @@
 """A notification in the parts from which the senders build a request, and its shorter versions."""
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import Notification, ProblemChange
+from croncord.domain.notifications.model import LateResult, Notification, ProblemChange
+from croncord.domain.notifications.problem_text import with_late_errors
 from croncord.domain.notifications.text import (
     CUT_MARK,
     JobFacts,
@@ -19,6 +20,7 @@ from croncord.text.ansi import readable
 from croncord.text.format import plural
 
 CAUSE_OMITTED: Final = "(cause omitted)"
+_WithTexts = TypeVar("_WithTexts", Notification, LateResult)
 
 
 class Room(NamedTuple):
@@ -37,7 +39,9 @@ class Room(NamedTuple):
     cause: int = 100
     """The characters of each other error."""
     output: int = 0
-    """The characters at the end of the logs."""
+    """The characters at the end of each run's logs."""
+    results: int = 0
+    """The number of a backlog's other results, or of each problem's late errors."""
 
 
 class Message(NamedTuple):
@@ -63,7 +67,11 @@ class Message(NamedTuple):
 def whole_message(
     delivery_id: str, notification: Notification, link: str, cluster_id: str, facts: JobFacts
 ) -> Message:
-    parts = headline(notification, facts), circumstances(notification, facts), output(notification)
+    parts = (
+        headline(notification, facts),
+        circumstances(notification, facts),
+        output(notification, facts),
+    )
     return Message(delivery_id, notification, link, cluster_id, facts, *parts)
 
 
@@ -73,6 +81,7 @@ def shortened(message: Message, room: Room) -> Message:
         message.notice,
         error=clipped(error_of(message.notice), room.first_cause),
         problems=tuple(_with_short_causes(message.notice.problems[: room.problems], room)),
+        other_results=message.notice.other_results[: room.results],
     )
     is_same = notification == message.notice
     lines = message.lines if is_same else circumstances(notification, message.facts)
@@ -82,11 +91,15 @@ def shortened(message: Message, room: Room) -> Message:
         omitted.append("the logs")
     if omitted:
         kept.append(f"Omitted to fit the size limit: {', and '.join(omitted)}.")
+    short = _with_short_fields(notification, room)
+    # Each result of a backlog keeps its own end.
+    is_backlog = bool(message.notice.other_results)
+    logs = output(short, message.facts) if is_backlog else _end_of(message.output, room.output)
     return message._replace(
-        notice=_with_short_fields(notification, room),
+        notice=short,
         headline=clipped(message.headline, room.line),
         lines=kept,
-        output=_end_of(message.output, room.output) if room.output else "",
+        output=logs if room.output else "",
         is_shortened=True,
     )
 
@@ -94,8 +107,11 @@ def shortened(message: Message, room: Room) -> Message:
 def without_printed_text(message: Message) -> Message | None:
     """Return the message without errors and logs, or None if it has none."""
     known = message.notice
-    problems = (replace(it, detail=it.detail and CAUSE_OMITTED) for it in known.problems)
-    notification = replace(known, error="", excerpt="", problems=tuple(problems))
+    problems = tuple(
+        with_late_errors(replace(it, detail=it.detail and CAUSE_OMITTED), 0)
+        for it in known.problems
+    )
+    notification = replace(known, error="", excerpt="", other_results=(), problems=problems)
     if notification == known:
         return None
     bare = whole_message(message.id, notification, message.link, message.cluster_id, message.facts)
@@ -122,7 +138,8 @@ def _with_short_causes(problems: Sequence[ProblemChange], room: Room) -> Iterato
         if short and len(whole) < room.causes:
             whole.setdefault(short, it.detail)
         is_shown = whole.get(short) == it.detail or len(it.detail) <= len(CAUSE_OMITTED)
-        yield replace(it, detail=short if is_shown else CAUSE_OMITTED)
+        shown = replace(it, detail=short if is_shown else CAUSE_OMITTED)
+        yield with_late_errors(shown, room.results)
 
 
 def _omitted_details(notification: Notification) -> list[str]:
@@ -135,10 +152,15 @@ def _omitted_details(notification: Notification) -> list[str]:
 
 def _with_short_fields(notification: Notification, room: Room) -> Notification:
     """Cut the free text that programs get besides the message."""
-    excerpt = notification.excerpt
+    results = tuple(_with_short_texts(it, room) for it in notification.other_results)
+    return replace(_with_short_texts(notification, room), other_results=results)
+
+
+def _with_short_texts(value: _WithTexts, room: Room) -> _WithTexts:
+    excerpt = value.excerpt
     if len(excerpt) > room.output:
         excerpt = _end_of(readable(excerpt), room.output)
-    return replace(notification, excerpt=excerpt, detail=clipped(notification.detail, room.line))
+    return replace(value, excerpt=excerpt, detail=clipped(value.detail, room.line))
 
 
 def _end_of(logs: str, characters: int) -> str:

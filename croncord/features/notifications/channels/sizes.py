@@ -32,6 +32,7 @@ _PRIORITIES: Final = (
     ("problems", _ALL),
     ("causes", _ALL),
     ("cause", _ALL),
+    ("results", _ALL),
     ("output", _ALL),
 )
 """The order in which the shortest message grows: fields of `Room`, each up to an amount."""

@@ -1,5 +1,6 @@
 """Adds to the open problems what notifications need: their channels, and their causes."""
 
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
@@ -10,20 +11,26 @@ from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import Notification, ProblemChange
+from croncord.domain.notifications.late_results import as_notification, is_late_failure
+from croncord.domain.notifications.model import LateFailures, Notification, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE, STILL_OPEN
 from croncord.domain.notifications.routing import alert_kind, channels_of
 from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
 from croncord.domain.reasons import REASONS, lost_cause, reason_words
 from croncord.domain.runs.deferral import is_scheduled
-from croncord.domain.runs.failure_cause import Cause
+from croncord.domain.runs.failure_cause import Cause, error_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import state_words
 from croncord.features.notifications.problems.needed_nodes import NeededNodes, names_job
 from croncord.service.problems.kinds import KINDS, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
-from croncord.service.problems.masking import JobMask, mask_of_run, masked_cause
+from croncord.service.problems.masking import (
+    JobMask,
+    mask_of_run,
+    masked_cause,
+    masked_notification,
+)
 from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import is_left_to_host
@@ -71,6 +78,8 @@ class Finding(NamedTuple):
     """Whether it has both begun and ended since the last check."""
     is_named_by_node: bool = False
     """Whether the alert about the node that its runs needed has named the job."""
+    late_failures: LateFailures | None = None
+    """Those of `alert`."""
 
     @property
     def since(self) -> datetime | None:
@@ -118,8 +127,20 @@ class Findings:
                 alert=alerts.get(key),
                 is_over=key in over,
                 is_named_by_node=it.kind == "failure" and names_job(state, node_alert, job),
+                late_failures=self._late_failures(state, alerts.get(key)),
             )
         return found
+
+    def _late_failures(
+        self, state: ClusterState, alert: Notification | None
+    ) -> LateFailures | None:
+        if alert is None or not is_late_failure(alert) or not state.has(Rule.LATE_RESULTS):
+            return None
+        alert = masked_notification(state, self._record_of, alert)
+        errors = Counter({_error_or_ending(alert): 1 + alert.repeats})
+        for it in alert.other_results:
+            errors[_error_or_ending(as_notification(alert, it))] += it.runs
+        return LateFailures(at=alert.at, runs=alert.more + 1, errors=tuple(errors.items()))
 
     def _with_cause(self, state: ClusterState, problem: Problem) -> Problem:
         cause = Cause(problem.cause, problem.detail)
@@ -235,8 +256,15 @@ def _cause(mask: JobMask, run: Run) -> Cause:
     if run.state == "lost" and run.reason is Reason.NODE_DOWN:
         return Cause(NODES, lost_cause(run))
     cause = _SHARED_CAUSES.get(run.reason) or masked_cause(mask, run)
-    ending = f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
-    return Cause(cause.id, cause.message or lost_cause(run) or ending)
+    return Cause(cause.id, cause.message or lost_cause(run) or _ending(run))
+
+
+def _ending(run: Run | Notification) -> str:
+    return f"exit code {run.exit_code}" if run.exit_code else reason_words(run.reason)
+
+
+def _error_or_ending(failure: Notification) -> str:
+    return error_of(failure) or _ending(failure)
 
 
 def _from_alert(key: str, alert: Notification) -> Problem:

@@ -8,8 +8,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule
+from croncord.domain.notifications.late_results import is_late_failure
 from croncord.domain.notifications.model import Kind, Notification, ProblemChange
-from croncord.domain.notifications.problem_text import OUTAGE, STILL_OPEN, Section, section_of
+from croncord.domain.notifications.problem_text import (
+    OUTAGE,
+    STILL_OPEN,
+    Section,
+    section_of,
+    with_late_errors,
+)
 from croncord.domain.notifications.routing import channels_of
 from croncord.features.notifications.problems.findings import Finding, is_node_alert
 from croncord.features.notifications.problems.news import is_external
@@ -18,6 +25,8 @@ from croncord.state.notifications.reports import Reported
 from croncord.state.state import ClusterState
 
 NAMED_MAX: Final = 100
+_LATE_ERRORS_MAX: Final = 500
+"""Per message, which has to fit into one command."""
 _COMMON_FROM: Final = 10
 """So many problems stand for a common cause, whose others must not push out a rare one."""
 _KIND_ORDER: Final = tuple(KINDS)
@@ -101,7 +110,22 @@ def compose(rows: Sequence[Reported], alert: Notification | None, now: datetime)
         notification = Notification(kind=kind, at=now, job_id=first.job_id, job=first.name)
     else:
         notification = Notification(kind=kind, at=now)
-    return replace(notification, problems=_named(rows), problem_counts=dict(counts))
+    problems = _with_late_failures(_named(rows), notification)
+    return replace(notification, problems=problems, problem_counts=dict(counts))
+
+
+def _with_late_failures(
+    problems: Sequence[ProblemChange], notification: Notification
+) -> tuple[ProblemChange, ...]:
+    """Share the room for late errors, and omit those that the alert itself has."""
+    first, *others = problems
+    late = first.late_failures
+    if late and is_late_failure(notification) and late.runs == notification.more + 1:
+        first = replace(first, late_failures=None)
+    backlogs = sum(it.late_failures is not None for it in problems)
+    return tuple(
+        with_late_errors(it, _LATE_ERRORS_MAX // max(1, backlogs)) for it in (first, *others)
+    )
 
 
 def _is_node(problem: ProblemChange) -> bool:

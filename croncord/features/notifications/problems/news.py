@@ -1,13 +1,15 @@
 """Compares a problem with what one channel has heard of it. Pure."""
 
 import re
+from collections import Counter
 from datetime import datetime, timedelta
 from string import punctuation
 from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.notifications.model import ChangeStatus, ProblemChange
+from croncord.domain.notifications.late_results import RESULTS_MAX
+from croncord.domain.notifications.model import ChangeStatus, LateFailures, ProblemChange
 from croncord.domain.notifications.problem_text import OUTAGE
 from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
 from croncord.features.notifications.problems.findings import (
@@ -50,7 +52,7 @@ def awaits_end(row: Reported) -> bool:
 
 
 def has_unheard_cause(row: Reported) -> bool:
-    return _is_last_unheard(row.causes)
+    return _is_last_unheard(row.causes) or _has_other_error(row.problem)
 
 
 def _is_last_unheard(causes: tuple[str, ...]) -> bool:
@@ -120,6 +122,38 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
         is_quiet=False,
         wants_end=row.wants_end or found.wants_end,
     )
+
+
+def with_late_failures(
+    before: Reported | None, row: Reported, found: Finding, now: datetime
+) -> Reported:
+    """Keep a backlog's failures with the row until they are sent. Another error makes them news."""
+    late = _joined(before.problem.late_failures if before else None, found.late_failures)
+    if late is None:
+        return row
+    errors = {error for error, _ in late.errors}
+    if late.runs == 1 and errors == {row.problem.detail}:
+        return row  # the problem says it all
+    problem = replace(row.problem, late_failures=late)
+    if row.waits_since is not None:
+        return replace(row, problem=problem)
+    if not _has_other_error(problem):
+        return row
+    return replace(row, problem=replace(problem, status="changed"), waits_since=now)
+
+
+def _joined(unsent: LateFailures | None, new: LateFailures | None) -> LateFailures | None:
+    if unsent is None or new is None or unsent.at == new.at:  # a new leader can see an alert again
+        return unsent or new
+    errors = Counter(dict(unsent.errors)) + Counter(dict(new.errors))
+    kept = tuple(errors.items())[:RESULTS_MAX]
+    return LateFailures(at=new.at, runs=unsent.runs + new.runs, errors=kept)
+
+
+def _has_other_error(problem: ProblemChange) -> bool:
+    """Whether a late failure had another error than the problem has now."""
+    late = problem.late_failures
+    return late is not None and any(it != problem.detail for it, _ in late.errors)
 
 
 def _with_cause(row: Reported, problem: Problem) -> tuple[str, ...]:
@@ -211,7 +245,8 @@ def while_quiet(row: Reported) -> Reported | None:
 
 def during_backlog(row: Reported | None) -> Reported | None:
     """Return the row while late reports arrive, with which a job's problems come and go."""
-    if row and _lacked_node(row):  # the reports replace the silence
+    # The reports replace the silence, but not the failures of an earlier backlog.
+    if row and _lacked_node(row) and not row.problem.late_failures:
         return while_quiet(row)
     return row
 
@@ -226,7 +261,9 @@ def after_end(
     was_silence = row.is_quiet and _lacked_node(row)
     if row.heard == "open" and is_unaided and not was_silence and ended_at - ending.since < BRIEF:
         may_return = not has_passed(RELAPSE_WAIT, ended_at, now)
-    if is_unannounced(row) or may_return:
+    # Without a recovery, no other message would have its late failures.
+    has_unsent = row.problem.late_failures is not None and not row.wants_end
+    if is_unannounced(row) or may_return or has_unsent:
         over = replace(in_past_tense(row.problem), name=ending.name, ended_at=ending.ended_at)
         return replace(row, problem=over)
     if not awaits_end(row):
@@ -241,7 +278,15 @@ def after_sending(row: Reported, now: datetime) -> Reported:
     if status == "changed" and has_unheard_cause(row):
         announced_at = now
     causes = tuple(dict.fromkeys(row.causes))
-    sent = replace(row, waits_since=None, sent_at=now, announced_at=announced_at, causes=causes)
+    problem = replace(row.problem, late_failures=None)
+    sent = replace(
+        row,
+        problem=problem,
+        waits_since=None,
+        sent_at=now,
+        announced_at=announced_at,
+        causes=causes,
+    )
     if status == "unstable" or (row.heard == "unstable" and status != "ended"):
         return replace(sent, heard="unstable")
     return replace(sent, heard="open" if row.problem.ended_at is None else "ended")

@@ -139,7 +139,8 @@ class Report:
         if row and last and last.state == "dropped" and not last.unconfirmed:
             row = news.after_loss(row, now)
         if found is not None and is_wanted:
-            row = messages.with_change(state, row, news.while_open(row, found, now), found)
+            updated = news.with_late_failures(row, news.while_open(row, found, now), found, now)
+            row = messages.with_change(state, row, updated, found)
         if row is None:
             return None
         if found is not None and not found.is_over:

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.notifications.model import Notification, ProblemChange
+from croncord.domain.notifications.model import LateResult, Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK, headline, link_to, payload, text
 from croncord.features.notifications.channels.context import base_url, job_facts, with_output
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
@@ -72,6 +72,23 @@ async def test_the_excerpt_is_sent_without_a_record_or_log(backend, missing):
     (delivery,) = await outputs(backend, "a line\n" * 50, on=["output"])
     delivery = replace(delivery, notice=replace(delivery.notice, **missing))
     assert await sent_output(backend, delivery) == CUT_MARK + delivery.notice.excerpt
+
+
+async def test_each_long_output_of_a_backlog_is_read_from_its_logs(backend):
+    printed = "md0 is degraded\n" + "a line\n" * 50
+    (delivery,) = await outputs(backend, printed, on=["output"])
+    first = delivery.notice
+    fields = {"attempt": 1, "first_time": AT, "last_time": AT, "node": "n1", "state": "succeeded"}
+    others = tuple(
+        LateResult(run_id=it, excerpt=first.excerpt, **fields) for it in ("unknown", first.run_id)
+    )
+    last = replace(first, run_id="last", excerpt="hi", other_results=others)
+    channel, services = backend.replica.state.channels["ops"], backend.services
+    sent = await with_output(
+        replace(delivery, notice=last), channel, services.run_history, services.logs
+    )
+    excerpts = [it.excerpt for it in (*sent.notice.other_results, sent.notice)]
+    assert excerpts == [CUT_MARK + first.excerpt, printed.rstrip(), "hi"]
 
 
 async def test_an_alert_has_the_owner_description_and_local_time(backend):

@@ -64,8 +64,12 @@ class World(ProblemCluster):
         for it in open_outages(self.state):
             self.do(RecoverNodes(at=self.now, term=self.term, outage_id=it.id))
 
-    def send(self, job, letters, first=1, *, more=False, on="n2", took=1):
-        """Report a time for each letter: success, failure, running, overlap, missed, or no entry."""
+    def send(self, job, letters, first=1, *, more=False, on="n2", took=1, fields=()):
+        """Report a time for each letter: success, failure, running, overlap, missed, or no entry.
+
+        `fields` has further fields of each time's result.
+        """
+        extra = {NOON + n * self.step: it for n, it in enumerate(fields, first)}
         by_time = {NOON + n * self.step: it for n, it in enumerate(letters, first)}
         entries = tuple(
             Entry(time=at, at=at, action=ACTIONS[it], job_version=1, business_date=at.date())
@@ -91,7 +95,7 @@ class World(ProblemCluster):
                 exit_code=int(letter == "f"),
                 started_at=it.nominal_time,
                 finished_at=it.nominal_time + timedelta(seconds=took),
-                log=LogInfo(bytes=3),
+                **{"log": LogInfo(bytes=3)} | extra.get(it.nominal_time, {}),
             )
             for it in self.open_runs()
             if it.job_id == job.id and (letter := by_time.get(it.nominal_time)) in ("s", "f")
