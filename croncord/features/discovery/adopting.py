@@ -47,7 +47,11 @@ _NEEDS_CLUSTER: Final = (
     "unlike the entry, the job starts only while its node is running and reaches a quorum "
     "(a majority of the cluster's voters) over the network"
 )
-_AUTONOMOUS: Final = "the job is autonomous: its node starts it on time, even without the cluster"
+_AUTONOMOUS: Final = (
+    "the job is autonomous: its node starts it on time, even without the cluster, but its alerts "
+    "and output wait while the node is cut off"
+)
+_MAKE_AUTONOMOUS: Final = "to change that, run `croncord job edit --autonomous JOB...`"
 _AT_BOOT: Final = "the run after a boot needs the cluster: it waits until the node reaches a quorum"
 
 
@@ -247,14 +251,12 @@ class AdoptionPlan:
             item.change = "update" if it.job else "create"
         for node in named_nodes(it.spec.target, self._state.nodes):
             obstacle = obstacle or why_no_owner(self._state, node)
-        if obstacle or not it.spec.autonomous:
-            advice = (
-                f"to change that, run `croncord job edit {shlex.quote(it.spec.name)} --autonomous`"
-            )
-            item.notes.append(f"{_NEEDS_CLUSTER}; {obstacle or advice}")
-        else:
+        is_only_at_boot = it.spec.target.on_boot and set(it.spec.schedule) <= {"@manual"}
+        if it.spec.autonomous and not obstacle:
             item.notes.append(_AUTONOMOUS)
             item.differences = [each for each in item.differences if each.kind != "network"]
+        elif not is_only_at_boot:  # the next warning says it
+            item.notes.append(f"{_NEEDS_CLUSTER}; {obstacle or _MAKE_AUTONOMOUS}")
         if it.spec.target.on_boot:
             item.warnings.append(_AT_BOOT)
 

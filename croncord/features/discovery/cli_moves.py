@@ -27,6 +27,8 @@ from croncord.features.discovery.cli_output import (
     print_preview,
     print_remarks,
 )
+from croncord.operations import ReadInput
+from croncord.text.format import count
 
 _POLL_SECONDS: Final = 0.5
 _CONTINUES: Final = "continues in the cluster. To check on it: croncord discover list"
@@ -95,7 +97,19 @@ async def update(client: Transport, args: argparse.Namespace) -> int:
     preview = await call(ops.UpdateRequest(jobs=tuple(args.trailing), all=args.all, dry_run=True))
     if args.all and len(preview.items) == ops.IDS_MAX:
         note(f"These are the first {ops.IDS_MAX:,} jobs. Repeat the command for the others.")
-    return await _move(client, args, preview, start)
+    status = await _move(client, args, preview, start)
+    if args.all:
+        await _note_how_to_make_autonomous(client)
+    return status
+
+
+async def _note_how_to_make_autonomous(client: Transport) -> None:
+    names = (await client.call(ops.LIST_OUTDATED_JOBS, ReadInput())).value.not_autonomous
+    if names:
+        note(
+            f"An update does not make jobs autonomous. To let {count(len(names), 'job')} start "
+            f"without the cluster: croncord job edit --autonomous {fmt.printable(shlex.join(names))}"
+        )
 
 
 async def keep_or_pause(client: Transport, args: argparse.Namespace) -> int:

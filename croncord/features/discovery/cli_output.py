@@ -26,9 +26,9 @@ def count_objects(args: argparse.Namespace, number: int) -> str:
 
 
 def print_remarks(
-    remarks: Iterable[tuple[str, str]], *, total: int = 0, has_quotes: bool = False
+    remarks: Iterable[tuple[str, str]], *, entries: Sequence[str] = (), has_quotes: bool = False
 ) -> None:
-    """Print each distinct text once, with the entries that have it. `total` of them are "all".
+    """Print each distinct text once, with the entries that have it. `entries` names all of them.
 
     With `has_quotes`, further lines of a text are indented instead of escaped.
     """
@@ -46,11 +46,20 @@ def print_remarks(
             echo(fmt.printable(first))
             for line in quoted:
                 echo(f"    {fmt.printable(line)}")
-        if len(names) != total:
-            echo(fmt.printable(f"  for {', '.join(names)}"))
-        elif total > 1:
-            echo("  for both entries" if total == 2 else f"  for all {count_entries(total)}")
+        if scope := _scope(names, entries):
+            echo(fmt.printable(f"  for {scope}"))
     sys.stdout.flush()  # before any note on standard error
+
+
+def _scope(names: Sequence[str], entries: Sequence[str]) -> str:
+    """Name the entries, or the few others. The only entry needs no name."""
+    if len(names) == len(entries):
+        return {1: "", 2: "both entries"}.get(len(names), f"all {count_entries(len(names))}")
+    chosen = set(names)
+    others = [it for it in entries if it not in chosen]
+    if 0 < 2 * len(others) < len(names):
+        return f"all except {', '.join(others)}"
+    return ", ".join(names)
 
 
 def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty: str) -> None:
@@ -67,6 +76,7 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
         Column("COMMAND", lambda it: fmt.cell(it.command), priority="essential", wraps=True),
     ]
     named = [(it.job or it.id, it) for it in items]
+    entries = [name for name, _ in named]
     changes = [
         (name, f"changed on the host: {text}") for name, it in named for text in it.host_changes
     ]
@@ -86,10 +96,10 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
     ]
     with redirect_stdout(sys.stderr if args.json else sys.stdout):
         print_table(columns, items, empty)
-        print_remarks(changes, total=len(items))
-        print_remarks(sorted(differences, key=lambda it: it[1]), total=len(items), has_quotes=True)
+        print_remarks(changes, entries=entries)
+        print_remarks(sorted(differences, key=lambda it: it[1]), entries=entries, has_quotes=True)
         for remarks in sections:
-            print_remarks(remarks, total=len(items))
+            print_remarks(remarks, entries=entries)
 
 
 def _result(item: PlannedMove) -> str:

@@ -50,7 +50,9 @@ def explain_alerts(
             f"cron emails {'any output' if is_output else 'failures'} to {draft.mail_to}; "
             f"the job sends that to {', '.join(getting) or 'no channel'}"
         )
-        if missing := _wanted(draft, node) - _reached(state, getting, node):
+        missing = _wanted(draft, node) - _reached(state, getting, node)
+        # No channel can reach a local mailbox, so any channel replaces it.
+        if missing and not (draft.is_mail_local and getting):
             step = _next_step(state, draft, missing, has_event=draft.mail_about in events)
             item.differences.append(Difference(kind="mail", text=f"{change}; {step}"))
         else:
@@ -68,9 +70,14 @@ def _next_step(state: ClusterState, draft: Draft, missing: set[str], *, has_even
         return "to keep the email, upgrade all nodes first"
     if not has_event:
         return f"to keep the email, add `{draft.mail_about}` to the job's notify.on"
+    if draft.is_mail_local:
+        return (
+            "it is then only in the run's logs; to have it sent, first create an email or chat "
+            "channel with `croncord notification set-channel NAME KIND --default`"
+        )
     steps = []
     if not all("@" in it for it in missing):
-        steps.append("set MAILTO to full email addresses")
+        steps.append("set MAILTO to the full email addresses that get it")
     if not state.notify_rule.smtp.host:
         steps.append("run `croncord notification settings --smtp-host HOST --smtp-sender ADDRESS`")
     return (

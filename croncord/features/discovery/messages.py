@@ -115,6 +115,8 @@ class Draft(Message, frozen=True, kw_only=True):
     mail_to: Text = ""
     """The recipients of cron's email; empty if it sends none."""
     mail_about: MailAbout = "output"
+    is_mail_local: bool = False
+    """All recipients are local users, and neither an alias nor a `.forward` passes the email on."""
 
 
 class Inventory(Message, frozen=True, kw_only=True):

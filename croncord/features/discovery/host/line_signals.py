@@ -19,6 +19,7 @@ from croncord.features.discovery.host.masking import shown
 from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.command import plain_script
+from croncord.features.imports.crontab.unix_users import find_user
 from croncord.text.exit_status import guards
 from croncord.text.exit_status.work_result import with_work_result
 from croncord.text.shell_lines import SHELLS
@@ -108,7 +109,9 @@ class LineSignals:
     def _add_mail(self, found: Found, line: CronEntry, pipelines: Sequence[Pipeline]) -> None:
         if not self._sends_mail:
             return
-        found.mail_to = shown(self._resolved(line.assigned.get("MAILTO", found.entry.user)))
+        recipients = self._resolved(line.assigned.get("MAILTO", found.entry.user))
+        found.mail_to = shown(recipients)
+        found.is_mail_local = all(map(self._is_local, _names(recipients)))
         printers = [*_printers(pipelines, _STREAMS)]
         if pipelines and not printers:
             found.mail_about = "shell_errors"
@@ -135,6 +138,14 @@ class LineSignals:
             text = files.read(self._machine.path("/etc/aliases")).data.decode(errors="replace")
             return dict(reversed(_ALIAS.findall(re.sub(r"#.*", "", text))))
         return {}
+
+    def _is_local(self, recipient: str) -> bool:
+        """Whether it is a user whose email nothing passes on. Other names may be lists of the MTA."""
+        name = recipient.removesuffix("@localhost")
+        user = find_user(name)
+        if user is None or re.search(r"[|/]", self._aliases.get(name, "")):
+            return False
+        return not os.path.lexists(self._machine.path(f"{user.home}/.forward"))
 
     def _resolved(self, recipients: str) -> str:
         """Follow the aliases, except those for programs and files."""

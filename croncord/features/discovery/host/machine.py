@@ -37,6 +37,7 @@ class Found:
     item: ImportedLine | None = None
     """Of a crontab line."""
     mail_about: MailAbout = "output"
+    is_mail_local: bool = False
 
 
 class Process(NamedTuple):

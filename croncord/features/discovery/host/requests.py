@@ -127,6 +127,7 @@ def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
                 differences=tuple(replace(d, text=masked(d.text)) for d in it.differences),
                 mail_to=it.mail_to,
                 mail_about=it.mail_about,
+                is_mail_local=it.is_mail_local,
             )
 
 

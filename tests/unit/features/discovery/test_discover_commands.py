@@ -83,6 +83,25 @@ def test_equal_lines_of_one_node_have_a_row_each(croncord, hosts):
     assert len({row.split()[0] for row in rows}) == 2
 
 
+def test_the_preview_says_that_messages_wait_and_names_only_the_exception(croncord, hosts):
+    hosts.write("n1", SHARED + OWN + "0 5 29 2 * root prune\n@reboot root warm\n")
+    out = croncord("discover", "adopt", "--node", "n1", "--dry-run")[1]
+    assert "alerts and output wait while the node is cut off\n  for all except app-warm\n" in out
+    assert out.count("quorum") == 1
+
+
+def test_an_update_of_all_jobs_ends_with_the_command_that_makes_them_autonomous(croncord, hosts):
+    croncord("discover", "adopt", "--node", "n1", "--yes")
+    assert croncord("job", "edit", "--no-autonomous", "app-backup", "app-report")[0] == 0
+    hosts.write("n1", "A=1\n" + hosts.read("n1"))
+    _, out, _ = croncord("discover", "update", "app-backup", "app-report", "--dry-run")
+    assert out.count("--autonomous") == 1
+    command = croncord("discover", "update", "--all", "--yes")[2].splitlines()[-1].split(": ")[-1]
+    assert command == "croncord job edit --autonomous app-backup app-report"
+    assert croncord(*command.split()[1:])[0] == 0
+    assert "autonomous" not in croncord("discover", "update", "--all", "--yes")[2]
+
+
 def test_the_id_of_a_group_moves_the_entry_on_all_nodes(croncord, hosts):
     group = id_of(croncord, "backup")
     status, out, _ = croncord("discover", "adopt", group, "--tag", "a,b", "--yes")

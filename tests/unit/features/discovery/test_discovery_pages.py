@@ -78,6 +78,11 @@ def phases(backend):
     return sorted((it.node, it.phase) for it in ADOPTIONS.of(backend.replica.state).values())
 
 
+async def test_the_preview_says_that_messages_wait(hosts, page_client):
+    page = await read(page_client, f"/discover/adopt?id={hosts.add('n1', 'report')}")
+    assert "its alerts and output wait while the node is cut off" in words(page)
+
+
 async def test_equal_entries_share_a_row_that_leads_to_their_nodes(hosts, page_client):
     first, second = hosts.add("n1", "rotate"), hosts.add("n2", "rotate")
     await move(page_client, f"/discover/adopt?id={first}")

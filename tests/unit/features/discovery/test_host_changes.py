@@ -439,10 +439,10 @@ async def test_a_line_added_beside_the_entry_does_not_silently_replace_it(host):
 
 
 async def test_an_old_difference_does_not_hold_back_an_update(host):
-    await adopt(host, "0 3 * * * root report\n", level=5)
+    await adopt(host, "MAILTO=dba@example.com\n0 3 * * * root report\n", level=5)
     host.write("", "/usr/sbin/sendmail")
     item = await update(host, all=True)
-    assert any("cron emails any output to root" in it for it in item.warnings)
+    assert any("cron emails any output to dba@example.com" in it for it in item.warnings)
     assert (item.result, await outdated(host)) == ("started", [])
 
 

@@ -1,6 +1,7 @@
 """Who is notified about an adopted line, and which differences need a confirmation."""
 
 import asyncio
+import pwd
 import subprocess
 from pathlib import Path
 
@@ -40,6 +41,11 @@ async def mailing(host):
 
 async def set_smtp_host(host, name):
     settings = replace(host.backend.state.notify_rule, smtp=Smtp(host=name))
+    await host.backend.do(SetNotifySettings(at=host.now(), settings=settings))
+
+
+async def without_channels(host):
+    settings = replace(host.backend.state.notify_rule, channels=())
     await host.backend.do(SetNotifySettings(at=host.now(), settings=settings))
 
 
@@ -88,6 +94,42 @@ async def test_output_also_goes_to_the_channel_of_the_recipient(mailing, above):
 
 async def test_without_sendmail_no_output_is_sent(host):
     assert (await adopt(host, "report &", f"MAILTO={DBA}"))[1].notify == Notify()
+
+
+FIND = "find /var/tmp/app -mtime +7 -delete"
+
+
+async def test_without_sendmail_or_a_channel_nothing_is_lost(host):
+    await without_channels(host)
+    assert (await adopt(host, FIND))[0].result == "started"
+
+
+@pytest.mark.parametrize("above", ["", "MAILTO=root", "MAILTO=root@localhost"])
+@pytest.mark.parametrize("accept", [(), ("mail",)])
+async def test_any_channel_replaces_a_local_mailbox(mailing, above, accept):
+    item, spec = await adopt(mailing, FIND, above, accept=accept)
+    assert (item.result, item.differences, "output" in spec.notify.on) == ("started", [], True)
+
+
+async def test_a_local_mailbox_without_a_channel_needs_one_step_or_a_confirmation(mailing):
+    await without_channels(mailing)
+    item, _ = await adopt(mailing, FIND)
+    [difference] = item.differences
+    assert difference.text.endswith("`croncord notification set-channel NAME KIND --default`")
+    assert (await mailing.adopt(accept=("mail",))).items[0].result == "started"
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("/etc/aliases", "root: ops@example.com"),
+        ("/etc/aliases", "root: |/usr/bin/open-ticket"),
+        (f"{pwd.getpwuid(0).pw_dir}/.forward", "ops@example.com"),
+    ],
+)
+async def test_forwarded_mail_of_a_local_user_needs_a_confirmation(mailing, name, text):
+    mailing.write(f"{text}\n", name)
+    assert (await adopt(mailing, FIND))[0].kinds == {"mail"}
 
 
 async def test_with_an_empty_mailto_no_output_is_sent(mailing):
