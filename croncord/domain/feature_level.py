@@ -179,6 +179,7 @@ class Rule(Enum):
     JITTER_BEFORE_END = 7, "Jitter does not move a start past `end_at`"
     SKIPS_OUTLAST_EARLIER_RUNS = 7, "The alert for repeated skips lasts until a later run succeeds"
     LATE_RESULTS = 7, "A late notification has the distinct outputs and errors of its runs"
+    MISSING_ENTRIES = 7, "A host that lacks all of its adopted entries causes one alert"
     SCHEDULE_SUMMARIES = 7, "Every member accepts a job that still has its `schedule_summary`"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -13,6 +13,7 @@ from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.recording.scene import Scene, at, node, scene
 from tests.recording.scenes_of_jobs import webhook
 from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_since_5_adoptions import change, start
 from tests.recording.scenes_since_6_late_reports import report_times, silent_for_four_times
 from tests.recording.scenes_since_6_problems import deliver
 from tests.recording.scenes_since_7_acknowledgments import DAY, fail
@@ -61,4 +62,17 @@ def a_backlog_keeps_its_distinct_errors() -> Scene:
     cluster.do(RaiseAlarms, reported=((job.id, None),))
     [late] = (it.notice for it in cluster.state.deliveries.values() if it.notice.is_late_report)
     assert [it.error for it in late.other_results] == ["md0 is degraded", "at 42 C"]
+    return cluster
+
+
+@scene
+def the_events_about_a_host_without_its_entries_are_left_to_the_leader() -> Scene:
+    cluster = listened("program")
+    job_id = start(cluster, "dump")
+    change(cluster, job_id, {"phase": "adopted", "is_stopped": False}, next_due=at(60))
+    for missing in ("all", "entry"):
+        fields = {"has_conflict": True, "is_changed": True, "missing": missing, "alert": "gone"}
+        change(cluster, job_id, fields)
+        change(cluster, job_id, {"has_conflict": False, "is_changed": False, "alert": ""})
+    assert [it.notice.reason for it in cluster.state.deliveries.values()] == ["missing_entry"] * 2
     return cluster

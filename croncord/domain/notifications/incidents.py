@@ -85,7 +85,7 @@ def reported_problems(notification: Notification) -> tuple[str, ...]:
     if not opens_incident(notification):
         return ()
     pause = (f"auto_pause/{notification.job_id}",) if notification.is_paused else ()
-    return (problem_key(notification), *pause)
+    return (problem_key(notification), *pause, *notification.other_problems)
 
 
 def problems_of_incident(key: str) -> tuple[str, ...]:

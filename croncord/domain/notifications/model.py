@@ -261,6 +261,9 @@ AUTONOMOUS = "autonomous"
 """As `Notification.reason` of `node_down` and `no_quorum`: some jobs continue without the cluster."""
 KEEP_ALIVE = "keep_alive"
 """As `Notification.reason` of `test`: the channel has been idle for long."""
+MISSING_ENTRY = "missing_entry"
+MISSING_ENTRIES = "missing_entries"
+"""As `Notification.reason` of `adoption_problem`: the host lacks this adopted entry, or all."""
 
 
 class Outage(_Value, frozen=True, kw_only=True):
@@ -426,6 +429,8 @@ class Notification(_Value, frozen=True, kw_only=True):
     """For a backlog: the results that differ from this run's. A size limit cuts the end."""
     repeats: Annotated[int, feature_level.since(7)] = 0
     """For a backlog: how many of the `more` runs had the same result as this one."""
+    other_problems: Annotated[tuple[str, ...], feature_level.since(7)] = ()
+    """The keys of further problems for which this event stands."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):

@@ -18,6 +18,8 @@ from croncord.domain.notifications.late_results import (
 from croncord.domain.notifications.model import (
     AUTONOMOUS,
     KEEP_ALIVE,
+    MISSING_ENTRIES,
+    MISSING_ENTRY,
     RESOLVING_KINDS,
     Kind,
     LateResult,
@@ -459,9 +461,12 @@ def _adoption_headline(notification: Notification) -> str:
     if is_about_abandoned_entry(notification):
         how = "is disabled, and no job runs it" if is_open else "no longer needs a job"
         return f"the entry {notification.adoption} {how}"
-    if notification.reason == "changed" and is_open:
+    if notification.reason == MISSING_ENTRIES and is_open:
+        return f"all adopted entries of {notification.node} are missing, such as that of {subject}"
+    is_changed = notification.reason in ("changed", MISSING_ENTRY, MISSING_ENTRIES)
+    if is_changed and is_open:
         return f"{subject} no longer matches its entry on {notification.node}"
-    if notification.reason == "changed":
+    if is_changed:
         return f"the change to the entry of {subject} on {notification.node} is resolved"
     if notification.reason == "conflict":
         how = "is in conflict" if is_open else "is no longer in conflict"

@@ -17,7 +17,7 @@ from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.errors import CronCordError, VersionChanged
 from croncord.features.discovery.abandoned import abandoned_entries
-from croncord.features.discovery.changes.comparison import alert_text
+from croncord.features.discovery.changes.comparison import alert_text, what_is_missing
 from croncord.features.discovery.host_process import HostProcess
 from croncord.features.discovery.hosts import Hosts
 from croncord.features.discovery.inventory import Fleet
@@ -187,9 +187,12 @@ class NodeHandover:
             _log.warning("could not check the adopted entries of %s: %s", node.name, reply.reason)
             return
         host = HostEntries(reply)
-        await _commit(services, [self._checked(host, it) async for it in paced(adoptions)])
+        adopted = [it.job_id for it in adoptions if it.phase == "adopted"]
+        lacks_all = len(adopted) > 1 and host.by_marker.keys().isdisjoint(adopted)
+        changes = [self._checked(host, it, lacks_all=lacks_all) async for it in paced(adoptions)]
+        await _commit(services, changes)
 
-    def _checked(self, host: HostEntries, adoption: Adoption) -> AdoptionChange:
+    def _checked(self, host: HostEntries, adoption: Adoption, *, lacks_all: bool) -> AdoptionChange:
         if adoption.phase == "adopted" and adoption.job_id in host.inventory.receipts:
             return self._steps(adoption).follow_local_release()
         job = self._services.replica.state.jobs.get(adoption.key)
@@ -205,7 +208,7 @@ class NodeHandover:
             adoption = replace(as_released(adoption), requested_at=now, requested_by=by)
             return AdoptionChange(adoption=adoption, paused=True)
         elif is_adopted and job is not None and not conflict:
-            adoption = self._compared(host, adoption, job)
+            adoption = self._compared(host, adoption, job, lacks_all=lacks_all)
         elif conflict or not host.inventory.gaps:
             adoption = replace(
                 adoption,
@@ -216,12 +219,16 @@ class NodeHandover:
             )
         return AdoptionChange(adoption=adoption)
 
-    def _compared(self, host: HostEntries, adoption: Adoption, job: Job) -> Adoption:
+    def _compared(
+        self, host: HostEntries, adoption: Adoption, job: Job, *, lacks_all: bool
+    ) -> Adoption:
         state = self._services.replica.state
         found = host.changes.compare(adoption, job)
         if found is None:
             return adoption
-        alert = alert_text(adoption, job, found, state.level)
+        alert = alert_text(adoption, job, found, state.level, lacks_all=lacks_all)
+        if state.has(Rule.MISSING_ENTRIES):
+            adoption = replace(adoption, missing=what_is_missing(found, lacks_all=lacks_all))
         if state.has(Rule.HOST_CHANGES):
             entry = replace(adoption.entry, baseline=found.baseline)
             adoption = replace(adoption, entry=entry, is_changed=bool(alert))

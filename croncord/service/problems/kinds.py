@@ -16,7 +16,7 @@ import msgspec
 from croncord.domain.health import Verdict, named
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
-from croncord.domain.notifications.model import Notification
+from croncord.domain.notifications.model import MISSING_ENTRIES, MISSING_ENTRY, Notification
 from croncord.domain.notifications.text import is_about_abandoned_entry
 from croncord.operations.check_table import AWAITED, LASTING, Lasting
 from croncord.service.adoption_status import unsettled_adoptions
@@ -109,14 +109,26 @@ def _calendar(alert: Notification) -> Problem:
 
 
 def _adoption(alert: Notification) -> Problem:
-    if alert.reason == "changed":
+    if alert.reason == MISSING_ENTRIES:
+        return Problem(
+            key=problem_key(alert),
+            name=alert.job,
+            summary=f"has lost its entry, like all adopted jobs of {alert.node}",
+            detail=alert.detail,
+            cause=f"{MISSING_ENTRIES}/{alert.node}",
+            advice=f"croncord discover release --node {shlex.quote(alert.node)}",
+            path=f"/discover?node={quote(alert.node, safe='')}",
+            job_id=alert.job_id,
+        )
+    if alert.reason in ("changed", MISSING_ENTRY):
+        response = "update" if alert.reason == "changed" else "keep"  # an update needs an entry
         return Problem(
             key=problem_key(alert),
             name=alert.job,
             summary=f"no longer matches its entry on {alert.node}",
             detail=alert.detail,
             cause=f"changed {zlib.crc32(alert.detail.encode())}",
-            advice=f"croncord discover update {shlex.quote(alert.job)}",
+            advice=f"croncord discover {response} {shlex.quote(alert.job)}",
             path=f"/discover/changes?job={quote(alert.job, safe='')}",
             job_id=alert.job_id,
         )

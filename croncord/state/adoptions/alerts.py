@@ -2,14 +2,17 @@
 """Notifications about conflicts and unfinished handovers."""
 
 from datetime import datetime
+from typing import Final
 
 from msgspec.structs import replace
 
 from croncord.domain.model import Job
-from croncord.domain.notifications.model import Notification
+from croncord.domain.notifications.model import MISSING_ENTRIES, MISSING_ENTRY, Notification
 from croncord.state.adoptions.table import Adoption
 from croncord.state.notifications.outbox import notify_cluster, notify_job
 from croncord.state.state import ClusterState
+
+_CHANGES: Final = {"": "changed", "entry": MISSING_ENTRY, "all": MISSING_ENTRIES}
 
 
 def notified_job(state: ClusterState, key: str) -> Job | None:
@@ -20,7 +23,7 @@ def notified_job(state: ClusterState, key: str) -> Job | None:
 def alert_notification(state: ClusterState, adoption: Adoption, at: datetime) -> Notification:
     """Describe an adoption's open alert."""
     job = notified_job(state, adoption.key)
-    conflict = "changed" if adoption.is_changed else "conflict"
+    conflict = _CHANGES[adoption.missing] if adoption.is_changed else "conflict"
     return Notification(
         kind="adoption_problem",
         at=at,
@@ -42,6 +45,8 @@ def notify_adoption(state: ClusterState, old: Adoption | None, new: Adoption, at
         notification = replace(ended, kind="adoption_recovery", detail=_outcome(state, old, new))
     else:
         return
+    if notification.reason == MISSING_ENTRIES:
+        return  # the leader sends one alert for the whole host, and its end
     job = notified_job(state, new.key)
     if job is None:
         notify_cluster(state, notification, f"{notification.kind}:{new.key}", at)

@@ -10,6 +10,7 @@ from croncord.domain.model import Instant, Job, Value
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 
 Phase = Literal["adopting", "failed", "adopted", "releasing", "returning", "draining", "released"]
+Missing = Literal["", "entry", "all"]
 
 
 class Baseline(Value, frozen=True, kw_only=True):
@@ -79,6 +80,8 @@ class Adoption(Value, frozen=True, kw_only=True):
     has_conflict: bool = False
     is_changed: Annotated[bool, since(6)] = False
     """The conflict is that the entry has changed, not that the host runs it again."""
+    missing: Annotated[Missing, since(7)] = ""
+    """With `is_changed`: whether the entry is gone without a successor, or all of its node's are."""
     problem: str = ""
     """Why the last request waits or has failed."""
     alert: str = ""

@@ -15,7 +15,7 @@ from croncord.features.imports.crontab.origin import digest_of
 from croncord.features.imports.crontab.pam.settings import copied_variables
 from croncord.features.imports.systemd.service_job import starts_service
 from croncord.schedule.zones import UTC_NAMES
-from croncord.state.adoptions.table import AdoptedEntry, Adoption, Baseline
+from croncord.state.adoptions.table import AdoptedEntry, Adoption, Baseline, Missing
 
 _ZONE: Final = "the time zone"
 _CRONS_DEFAULTS: Final = frozenset({"SHELL", "PATH"})
@@ -68,21 +68,44 @@ class Comparison(NamedTuple):
         return [it for it in self.changes if it.key not in kept]
 
     @property
+    def is_gone(self) -> bool:
+        """Whether an update would have no entry to follow."""
+        return self.marked is None and not self.gained
+
+    @property
     def replacing(self) -> list[Entry]:
         """The gained lines, except those that a user has accepted beside the entry."""
         return [it for it in self.gained if not self.marked or it.id not in self.baseline.kept]
 
 
-def alert_text(adoption: Adoption, job: Job, found: Comparison, level: int) -> str:
+def what_is_missing(found: Comparison, *, lacks_all: bool) -> Missing:
+    """`lacks_all`: the node has several adopted entries, and its host has no marker of any."""
+    if not found.is_gone:
+        return ""
+    return "all" if lacks_all else "entry"
+
+
+def alert_text(
+    adoption: Adoption, job: Job, found: Comparison, level: int, *, lacks_all: bool = False
+) -> str:
     """Describe the changes that no user has responded to; empty if there are none."""
     can_respond = Rule.HOST_CHANGES.applies_at(level)
     if job.spec.paused or not found.open or not (can_respond or found.gained):
         return ""
+    if found.is_gone and lacks_all:
+        return (
+            f"the host {adoption.node} has none of its adopted entries, as after a replacement. "
+            "Their jobs stay scheduled. Restore its crontabs and timers with CronCord's markers, or "
+            f"pause the jobs with `croncord discover release --node {adoption.node}`, which prints "
+            "the lines to give back to cron"
+        )
     texts = [it.text[:300] for it in found.open]
     if texts[_SHOWN_MAX:]:
         texts[_SHOWN_MAX:] = [f"and {len(texts) - _SHOWN_MAX:,} more"]
     advice = "Remove that line or pause the job"
-    if can_respond:
+    if found.is_gone:
+        advice = "Restore the marked entry, or use `croncord discover keep`, `pause` or `release`"
+    elif can_respond:
         advice = "Use `croncord discover keep`, `update` or `pause`"
     return (
         f"the entry in {adoption.entry.file} on {adoption.node} has changed, and the job has not: "

@@ -12,7 +12,12 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.late_results import as_notification, is_late_failure
-from croncord.domain.notifications.model import LateFailures, Notification, ProblemChange
+from croncord.domain.notifications.model import (
+    MISSING_ENTRIES,
+    LateFailures,
+    Notification,
+    ProblemChange,
+)
 from croncord.domain.notifications.problem_text import OUTAGE, STILL_OPEN
 from croncord.domain.notifications.routing import alert_kind, channels_of
 from croncord.domain.notifications.text import GIVEN_UP_SUMMARY
@@ -228,6 +233,11 @@ def is_node_alert(key: str) -> bool:
     return key.startswith(f"{NODES}/")
 
 
+def is_of_whole_host(problem: Problem) -> bool:
+    """Whether it is about an adopted entry whose host lacks all of them, as after a replacement."""
+    return problem.cause.startswith(f"{MISSING_ENTRIES}/")
+
+
 def has_healed_itself(state: ClusterState, problem: ProblemChange) -> bool:
     """Whether a scheduled run has ended a failure, without an edit or a rerun."""
     job = state.jobs.get(problem.key.removeprefix("failure/"))
@@ -294,6 +304,8 @@ def _group(
     failure = problems.get(f"failure/{problem.job_id}")
     if problem.kind == "auto_pause" and failure:
         return f"auto_pause/{failure.cause}"
+    if is_of_whole_host(problem):
+        return problem.cause
     if problem.kind not in ("failure", "late", "deadline"):
         return problem.key
     if node_alert:

@@ -22,7 +22,7 @@ from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.errors import ScheduleError
-from croncord.features.notifications.problems.findings import Finding, Findings
+from croncord.features.notifications.problems.findings import Finding, Findings, is_of_whole_host
 from croncord.service.problems.kinds import end_summary
 from croncord.service.problems.of_jobs import has_alert_of_its_own
 from croncord.service.problems.problem import Problem, channel_alert
@@ -115,12 +115,21 @@ async def missing_alerts(
             continue
         alert = standing.get(problem.key) or _alert_for(state, _shown(it, listed), findings, now)
         if alert is not None and problem.key in reported_problems(alert):
-            gaps.fill(problem.key, channels, replace(alert, at=now, open_since=it.since))
+            others = _others_of_host(problem, listed)
+            alert = replace(alert, at=now, open_since=it.since, other_problems=others)
+            gaps.fill(problem.key, channels, alert)
     for job, due in _unlisted_drops(state):
         key = f"failure/{job.id}"
         if channels := gaps.lacking(key, channels_of(job, state.notify_rule)):
             gaps.fill(key, channels, _drop_alert(state, job, due, now))
     return gaps.missing
+
+
+def _others_of_host(problem: Problem, listed: Mapping[str, Finding]) -> tuple[str, ...]:
+    if not is_of_whole_host(problem):
+        return ()
+    same = (key for key, it in listed.items() if it.problem.cause == problem.cause)
+    return tuple(key for key in same if key != problem.key)
 
 
 def _unlisted_drops(state: ClusterState) -> Iterator[tuple[Job, datetime]]:
