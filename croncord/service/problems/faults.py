@@ -157,7 +157,7 @@ def _awaited_problem(nodes: Sequence[AwaitedNode]) -> ClusterProblem:
     return ClusterProblem(
         key=rule.kind,
         name=rule.name.format(f"{noun} {named(names)}"),
-        summary=f"{verb} {rule.summary} since the {events}",
+        summary=f"{verb} {rule.summary} after the {events}",
         detail="Join each host again, or remove the node if it is permanently gone.",
         advice=commands if len(nodes) <= NAMES_SHOWN else rule.advice,
         subjects=tuple(names),

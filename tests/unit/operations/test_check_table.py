@@ -75,5 +75,6 @@ def test_the_manual_has_every_check_and_every_kind_with_its_delay():
     for name, rule in LASTING.items():
         minutes = round(rule.after.total_seconds() / 60)
         delay = {60: "an hour", 1440: "a day"}.get(minutes, f"{minutes} minutes")
-        assert f"`{rule.kind}` after {delay}" in checks[name]
+        when = f"after {delay}" if minutes else "at once"
+        assert f"`{rule.kind}` {when}" in checks[name]
     assert rows("operate/problems.md").keys() == KINDS.keys()

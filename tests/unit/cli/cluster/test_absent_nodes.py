@@ -65,5 +65,5 @@ def test_an_awaited_node_is_one_entry_with_its_jobs(croncord, node):
     node.do(abandon(node.backend, "n2"))
     node.do(store_problems(node.backend))
     listed = croncord("problem", "list")[1]
-    assert headings(listed) == ["node n2 has not returned since the recovery"]
+    assert headings(listed) == ["node n2 has not returned after the recovery"]
     assert "This affects 2 jobs: a, b\n" in listed

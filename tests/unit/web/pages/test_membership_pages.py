@@ -9,6 +9,7 @@ from croncord.service.cluster.membership import MembershipService
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.web.pages.add_node import voting_text
+from tests.support.backend.absent_nodes import abandon, cut_off
 from tests.support.backend.services import ADMIN
 from tests.support.backend.workers import introduce, join, send_secret
 from tests.support.web.page_client import check_html, refused
@@ -32,6 +33,25 @@ async def test_an_admin_removes_a_machine_from_its_page(page_client, backend):
     assert "Remove n2 from the cluster?" in page
     assert (await page_client.post("/nodes/n2/remove")).status == 303
     assert list(backend.replica.state.nodes) == ["n1"]
+
+
+async def test_a_node_that_has_not_returned_is_shown_until_it_is_removed(page_client, backend):
+    await abandon(backend, "n2")
+    await page_client.sign_in()
+    assert "1 of 2 nodes up" in await page_client.text("/")
+    page = await page_client.text("/nodes")
+    check_html(page)
+    assert "Not returned" in page
+    assert "Remove n2 from the cluster?" in page
+    assert (await page_client.post("/nodes/n2/remove")).status == 303
+    assert "Not returned" not in await page_client.text("/nodes")
+
+
+async def test_a_cut_off_node_is_one_row_with_its_jobs(page_client, backend):
+    await cut_off(backend, "n2", *(f"job{it}" for it in range(11)))
+    await page_client.sign_in()
+    page = await page_client.text("/problems")
+    assert (page.count('<tr id="problem-'), "11 jobs affected" in page) == (1, True)
 
 
 async def test_only_admins_add_or_remove_machines(page_client, backend):
