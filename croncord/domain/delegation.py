@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Autonomous jobs: which jobs qualify, and what the cluster and a node exchange about them."""
 
+from collections.abc import Iterable
 from datetime import date, datetime, timedelta
 from typing import Annotated, Final, Literal
 
@@ -12,10 +13,15 @@ from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value
 from croncord.domain.runs.delays import with_jitter
 from croncord.domain.runs.lifecycle import REASONS_SINCE_7, MaybeReason, Reason, RunState, Trigger
 from croncord.domain.runs.record import Kill, Run, run_id, tick_key
+from croncord.domain.runs.start_window import REPEATED_HOURS
 
 REPORT_WITHIN: Final = timedelta(seconds=60)
 """After this long without a report, a run is lost."""
 REPORT_ENTRIES_MAX: Final = 500
+PROMPT: Final = timedelta(seconds=5)
+"""A connected node reports a start within this time."""
+EARLY_MAX: Final = 200
+"""How many early runs of one delegation have records. The others wait for their times."""
 
 
 def cluster_fields(spec: JobSpec) -> list[str]:
@@ -84,6 +90,10 @@ class Delegation(Value, frozen=True, kw_only=True):
     """Set by a restore from a backup, whose former nodes may still be running."""
     has_returned: Annotated[bool, since(7)] = False
     """Whether the node has reported a `returned` entry."""
+    left_at: Annotated[Instant | None, since(7)] = None
+    """When its node was removed or replaced. The leader has decided the later times itself."""
+    early: Annotated[tuple[Instant, ...], since(7)] = ()
+    """The times after `reported_until` that started early, and have their records already."""
 
     @property
     def key(self) -> str:
@@ -101,6 +111,13 @@ class Delegation(Value, frozen=True, kw_only=True):
         if self.kill and any(self.kill.requested_at < at <= time for at, _ in self.stops):
             return None
         return self.kill
+
+    def early_entries(self, entries: Iterable["Entry"], now: datetime) -> list["Entry"]:
+        """Return those that started early by the cluster's clock, and are to get records now."""
+        first, last = max(now + PROMPT, self.reported_until), now + timedelta(hours=REPEATED_HOURS)
+        started = {it.time: it for it in entries if it.has_started and first < it.time <= last}
+        new = sorted(started.keys() - set(self.early))
+        return [started[it] for it in new[: EARLY_MAX - len(self.early)]]
 
     def has_passed(self, time: datetime, now: datetime) -> bool:
         """Whether the leader, whose clock shows `now`, will decide nothing more up to that time."""

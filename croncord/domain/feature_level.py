@@ -158,6 +158,8 @@ class Rule(Enum):
     TIMERS_START_SERVICES = 6, "The job of an adopted timer has systemd run its service"
 
     DELEGATED_VERSIONS = 7, "A reported run has a job version that was delegated to its node"
+    RETURNING_HOSTS = 7, "A node that joins again reports the runs of its former delegations"
+    EARLY_REPORTS = 7, "A run that a wrong clock has started early is recorded at once"
     ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"
     RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
     REPLACEMENTS = 7, "The cluster keeps the role and service user of a node for its replacement"

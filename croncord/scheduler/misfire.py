@@ -245,7 +245,9 @@ class HostCatchUps:
             return
         is_away = cache(self._is_away)
         for job_id, missed in MISSED_TIMES.of(state).items():
-            if is_away(missed.node):
+            owner = state.delegations.of_job(job_id).get(missed.node)
+            # A node that has joined again may be about to report these times.
+            if is_away(missed.node) or (owner and owner.left_at):
                 continue
             job, decision = state.jobs.get(job_id), None
             if job and missed.node in state.nodes and catch_up_host(job.spec) == missed.node:

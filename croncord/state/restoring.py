@@ -4,7 +4,7 @@ The old cluster's nodes are gone, and only the run history can tell what it did 
 Its results are replayed. Other runs that were active are closed, and those that became due since
 are recorded as skipped. None of them triggers retries, downstream jobs or a pause after failures.
 Delegations are kept, because a node that survived still starts its autonomous jobs; their times are
-lost instead of skipped.
+lost instead of skipped, and are open failures until that node reports them.
 """
 
 from collections import deque
@@ -50,7 +50,6 @@ from croncord.state.tables.recent_runs import RECENT_KEPT
 from croncord.state.waiting.date_results import DATES, forget_results
 from croncord.text.timestamps import iso_utc
 
-BY = BY_RESTORE
 FENCE_STEP = 2**32
 """More runs than the old cluster can have started since the backup: fencing tokens must not
 repeat."""
@@ -120,8 +119,11 @@ class Restoring:
                 _pass_over_known(state, job, history)
             else:
                 yield self._skip_gap(job)
-        # Their real results were lost with the old cluster's disks.
-        state.lost.clear()
+        for run in list(state.lost.values()):
+            if run.delegated_to:  # its node has the result, and reports it when it joins again
+                state.lost[run.id] = _with_local_replicas(run, beginning, history)
+            else:
+                del state.lost[run.id]
         state.unclosed.clear()
         for job_id, rows in list(state.recent.items()):
             state.recent[job_id] = tuple(
@@ -146,7 +148,7 @@ class Restoring:
 
     def _close_open_runs(self) -> Iterator[list[Run]]:
         state, beginning = self._state, self._beginning
-        command = Command(at=beginning.at, by=BY)
+        command = Command(at=beginning.at, by=BY_RESTORE)
         taken = iso_utc(beginning.backup_at)
         for run in list(state.open_runs.values()):
             if row := self._history.row(run.id):
@@ -162,7 +164,7 @@ class Restoring:
                     state=RunState.LOST,
                     reason=Reason.RESTORED,
                     finished_at=beginning.at,
-                    ended_by=BY,
+                    ended_by=BY_RESTORE,
                     detail=f"the run was active on {run.node} when the backup was taken at {taken}",
                 )
             elif run.is_unreported:
@@ -251,6 +253,8 @@ class Restoring:
             self.ticks += not row.is_unreported
             if position >= len(records) - RECENT_KEPT:
                 state.close_run(row)
+            if row.is_unreported:
+                record_run(state, row, beginning.at)
         decided = newest[-1] if newest else job.decided_until
         state.put_job(msgspec.structs.replace(job, next_due=next_due, decided_until=decided))
         return fresh
@@ -296,9 +300,9 @@ def _gap_records(
             shard_index=index,
             shard_count=len(targets),
             decided_at=beginning.at,
-            decided_by=BY,
+            decided_by=BY_RESTORE,
             finished_at=beginning.at,
-            ended_by=BY,
+            ended_by=BY_RESTORE,
             detail=f"this run was due between the backup ({iso_utc(beginning.backup_at)}) and the "
             "restore; the old cluster may have run it",
         )
@@ -308,7 +312,7 @@ def _gap_records(
 def _unreported(run: Run, node: str, beginning: RestoreParameters) -> Run:
     run = msgspec.structs.replace(run, node=node, delegated_to=node, report_by=None)
     detail = f"the cluster was restored from a backup without this result; {node} may have run it"
-    command = Command(at=beginning.at, by=BY)
+    command = Command(at=beginning.at, by=BY_RESTORE)
     return not_launched(run, RunState.LOST, Reason.UNREPORTED, command, detail)
 
 
@@ -345,7 +349,7 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
     for node in state.nodes.values():
         if node.disk:
             # An ephemeral worker is not expected back, so it counts as having left by itself.
-            by = f"node:{node.name}" if node.ephemeral_seconds else BY
+            by = f"node:{node.name}" if node.ephemeral_seconds else BY_RESTORE
             state.removed[node.disk] = removal_record(state, node, beginning.at, by)
     reservations = {node.name: node.only_for for node in state.nodes.values()}
     ephemeral = [it.name for it in state.nodes.values() if it.ephemeral_seconds]

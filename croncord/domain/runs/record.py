@@ -433,6 +433,13 @@ class Run(Value, frozen=True, kw_only=True):
         """Whether only its node knows what has happened."""
         return self.reason is Reason.UNREPORTED
 
+    def corrects(self, other: "Run") -> bool:
+        """Whether it replaces another final record of the same run, whichever arrives first."""
+        if other.is_unreported:
+            return not self.is_unreported
+        # A removed host has started the time, and has reported that after it joined again.
+        return other.never_started and bool(self.delegated_to and self.claimed_at)
+
     @property
     def is_withdrawable(self) -> bool:
         """Whether its script cannot have started, so that it may be assigned, held or skipped."""
@@ -632,6 +639,11 @@ def run_id(job_id: str, nominal_time: datetime, key: str = "tick", target: str =
     digest = hashlib.blake2b(parts.encode(), digest_size=9).digest()
     stamp = max(0, milliseconds(nominal_time)).to_bytes(6, "big")
     return base64.b32hexencode(stamp + digest).decode().lower()
+
+
+def time_of_run_id(identifier: str) -> datetime:
+    stamp = base64.b32hexdecode(identifier, casefold=True)[:6]
+    return _EPOCH + timedelta(milliseconds=int.from_bytes(stamp, "big"))
 
 
 def tick_key(set_back_at: datetime | None) -> str:

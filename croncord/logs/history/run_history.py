@@ -126,13 +126,14 @@ class RunHistoryStore(DayStore[Run | None]):
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace records. They are readable at once, and durable after `flush`.
 
-        An unreported record never replaces a reported one.
+        A record never replaces one that corrects it.
         """
         kept: dict[bytes, Run] = {}
         for run in rows:
             key = run.id.encode()
-            held = (kept.get(key) or self._if_readable(run.id)) if run.is_unreported else None
-            if held is None or held.is_unreported:
+            may_be_outdated = run.is_unreported or run.never_started
+            held = (kept.get(key) or self._if_readable(run.id)) if may_be_outdated else None
+            if held is None or not held.corrects(run):
                 kept[key] = run
                 self._revisions.change(run)
         self.totals.add(rows)

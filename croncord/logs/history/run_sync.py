@@ -80,8 +80,8 @@ class RunHistorySync(PeerSync):
 
     def _is_newer(self, run: Run) -> bool:
         held = self._run_history.get(run.id)
-        if held is not None and held.is_unreported != run.is_unreported:
-            return held.is_unreported
+        if held is not None and (held.corrects(run) or run.corrects(held)):
+            return run.corrects(held)
         if held is None or (held.state is RunState.LOST and run.state is not RunState.LOST):
             return True
         # Records can change within a state: a run can be lost again, a kill can be requested, and

@@ -149,7 +149,7 @@ class Agent:
                 replica=replica,
                 clock=clock,
                 leader_now=self._leader_now,
-                is_current=lambda: self._is_caught_up and self._has_identity(),
+                is_current=self._is_current,
                 take_over=self._take_over,
             )
         self._last_ended: dict[str, asyncio.Task[None]] = {}
@@ -350,6 +350,12 @@ class Agent:
                 await self._clock.sleep(_RETRY_SECONDS)
             else:
                 return
+
+    def _is_current(self) -> bool:
+        """Check that the state shows this node's delegations, which it gets back when it joins."""
+        me = self._replica.state.nodes.get(self._name)
+        has_joined = me is not None and not me.joining
+        return self._is_caught_up and has_joined and self._has_identity()
 
     def _has_identity(self) -> bool:
         """Check that this process, not another with the same name, may start the node's runs."""

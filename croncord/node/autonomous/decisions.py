@@ -154,6 +154,8 @@ class Decider:
         if local.late is None or facts.confirmed_at < local.late[1]:
             local.late = local.late or (it.time, facts.monotonic)
             return []
+        if local.undecided_from and it.time >= local.undecided_from:  # this clock may be ahead
+            return []
         return self._turn(it, "caught_up")
 
     def _missed(self, it: _Time) -> Entry:

@@ -66,6 +66,8 @@ class LocalJob:
         """The time that waits for a running script."""
         self.late: tuple[datetime, float] | None = None
         """The time that waits for the cluster's confirmation, and since when."""
+        self.undecided_from: datetime | None = None
+        """The job's first time that is in the cluster's future, as far as this node knows."""
         self.delay = timedelta()
         """How late its last script started."""
 

@@ -10,10 +10,11 @@ from typing import Final
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.delegation import Delegation, Entry
 from croncord.domain.model import Job
-from croncord.domain.runs.record import Run, tick_run_id
+from croncord.domain.runs.record import Run, tick_run_id, time_of_run_id
 from croncord.domain.runs.start_window import REPEATED_HOURS
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import CronCordError, NotFound, ScheduleError
 from croncord.node.autonomous import terms
+from croncord.node.autonomous.decisions import new_entry
 from croncord.node.autonomous.journal import Journal, LocalJob
 from croncord.node.autonomous.ports import LocalHost
 from croncord.node.autonomous.reporter import LOOK_SECONDS, Reporter
@@ -48,7 +49,7 @@ class LocalJobs:
     ) -> None:
         """Create it.
 
-        `is_current` tells whether this process has caught up and has the node's identity.
+        `is_current` tells whether this process has joined and caught up, and has the node's identity.
         `take_over` returns False if the cluster accepts no result for an attempt.
         """
         self._host = host
@@ -185,40 +186,69 @@ class LocalJobs:
     def _take_terms(self) -> None:
         state, journal, facts = self._replica.state, self._journal, self._starts.facts()
         owners = state.delegations.of_node(self._name)
-        for local in [*journal.jobs.values()]:
-            if local.id not in owners or owners[local.id].terms.id != local.terms.id:
-                self._keep_leftovers(local)
-                self._release(local, local.entries)
-                self._journal.unsynced.add(local.id)
-                self._former_jobs.add(local.id)
-                journal.end(local)
+        carried = {
+            local.id: self._end(local, owners.get(local.id))
+            for local in [*journal.jobs.values()]
+            if local.id not in owners or owners[local.id].terms.id != local.terms.id
+        }
         process_start = facts.now - timedelta(seconds=facts.monotonic - self._started_at)
         for job_id, owner in owners.items():
             job, known = state.jobs.get(job_id), journal.jobs.get(job_id)
             if known is None:
                 terms.begin(journal, owner, job, to_milliseconds(process_start))
+                journal.add(journal.jobs[job_id], carried.get(job_id, ()))
                 self._journal.unsynced.add(job_id)
                 continue
             self._release(known, terms.acknowledge(journal, known, owner))
             if known.terms != owner.terms:
                 if owner.terms.is_recalled and not known.terms.is_recalled:
                     self._starts.give_up(known, facts)
-                if owner.terms.set_back_at != known.terms.set_back_at:
-                    self._forget_delivered(known)
+                if owner.left_at:
+                    self._forget_delivered(known, until=owner.left_at)
+                    self._note_undelivered(known, owner)
+                elif owner.terms.set_back_at != known.terms.set_back_at:
+                    self._forget_delivered(known, until=None)
                 terms.change(journal, known, owner, job, facts)
                 self._journal.unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
 
-    def _forget_delivered(self, local: LocalJob) -> None:
+    def _end(self, local: LocalJob, following: Delegation | None) -> list[Entry]:
+        """Forget a delegation. Return the starts that the following one can still report."""
+        carried = []
+        if following and following.terms.target == local.terms.target:
+            carried = [it for it in local.entries.after(following.reported_until) if it.has_started]
+            self._journal.remove(local, carried)
+        self._keep_leftovers(local)
+        self._release(local, local.entries)
+        self._journal.unsynced.add(local.id)
+        self._former_jobs.add(local.id)
+        self._journal.end(local)
+        return carried
+
+    def _forget_delivered(self, local: LocalJob, *, until: datetime | None) -> None:
         """Drop the acknowledged entries that a restart has brought back.
 
-        After the clock was set back, `reported_until` no longer covers them.
+        After a restore, or if the clock was set back, `reported_until` no longer covers them.
         """
         if local.id not in self._starts.starting:
-            started = (it for it in local.entries if it.has_started)
+            entries = local.entries.until(until) if until else local.entries
+            started = (it for it in entries if it.has_started)
             delivered = [it for it in started if not self.has_attempt(local.key_of(it))]
             self._journal.remove(local, delivered)
+
+    def _note_undelivered(self, local: LocalJob, owner: Delegation) -> None:
+        """Journal again the runs whose starts, but not their results, reached a lost cluster."""
+        job = local.definition.job
+        for key in sorted(self._released):
+            time = time_of_run_id(key.run_id)
+            if job is None or time <= owner.reported_until or local.entries.has(time):
+                continue
+            with suppress(ScheduleError):  # it was logged, and its time stays lost
+                entry = new_entry(job, time, "started", time)
+                if local.key_of(entry) == key:
+                    self._journal.add(local, [entry])
+                    self._released.remove(key)
 
     def _keep_leftovers(self, local: LocalJob) -> None:
         keys, job = (local.key_of(it) for it in local.entries), local.definition.job
@@ -332,8 +362,8 @@ class LocalJobs:
 
     async def _move_early_runs(self) -> None:
         """Let the cluster record the runs that a clock started hours or years too early."""
-        now = to_milliseconds(self._clock.now())
-        limit = max(now, self._leader_now()) + timedelta(hours=REPEATED_HOURS)
+        host_now, leader_now = to_milliseconds(self._clock.now()), self._leader_now()
+        limit = leader_now + timedelta(hours=REPEATED_HOURS)
         owners = self._replica.state.delegations.of_node(self._name)
         for local in [it for it in self._journal.jobs.values() if it.entries]:
             owner = owners.get(local.id)
@@ -342,12 +372,19 @@ class LocalJobs:
                 continue
             for entry in local.entries.after(limit):
                 key = local.key_of(entry)
-                is_undecided = (
-                    not owner.has_passed(entry.time, entry.time) or owner.terms.is_recalled
-                )
-                if entry.has_started and is_undecided and key not in self.scripts():
+                # Just after a correction, `leader_now` is still off by the clock's former error.
+                is_clock_ahead = entry.time <= host_now
+                is_far = is_clock_ahead or entry.time - host_now > limit - leader_now
+                if is_far and _has_no_record(owner, entry) and key not in self.scripts():
+                    now = to_milliseconds(leader_now) if is_clock_ahead else host_now
                     moved = terms.move_to_now(self._journal, local, entry, now)
                     self._journal.unsynced.add(local.id)
                     await self._host.runner.rename(key, local.key_of(moved))
                     self._wakeup.set()
                     return  # the delegation may have ended meanwhile
+
+
+def _has_no_record(owner: Delegation, entry: Entry) -> bool:
+    """Whether it has started, although the cluster has neither decided nor recorded its time."""
+    is_undecided = not owner.has_passed(entry.time, entry.time) or owner.terms.is_recalled
+    return entry.has_started and is_undecided and entry.time not in owner.early

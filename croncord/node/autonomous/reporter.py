@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.domain.delegation import REPORT_ENTRIES_MAX, Delegation, Entry
+from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.node.autonomous.journal import LocalJob
 from croncord.protocol.ports import LogKey
@@ -36,6 +37,9 @@ class Reportable(Protocol):
 
     def scripts(self) -> set[LogKey]:
         """Return the local attempts that are starting or running."""
+
+    def has_attempt(self, key: LogKey) -> bool:
+        """Whether this node has started the attempt itself, and still has its files."""
 
     def is_uploading(self) -> bool:
         """Whether reported runs of a backlog have ended, but lack their results in the cluster."""
@@ -131,7 +135,8 @@ class Reporter:
         entries = tuple(it for it in passed if is_recalled or it.time <= done_until)
         until = entries[-1].time if entries else owner.reported_until
         following = next(local.entries.after(until), None)
-        is_final = is_recalled and following is None and self._has_passed(owner, done_until, now)
+        is_final = following is None and self._may_end(local, owner, entries, now)
+        entries += self._early(local, owner, until, now, room - len(entries))
         report = replace(
             report,
             job_version=local.entries.oldest_version(until, default=local.terms.job_version),
@@ -144,6 +149,27 @@ class Reporter:
         )
         is_news = report.job_version > owner.confirmed_version or owner.has_backlog > is_overdue
         return report if entries or is_final or is_news else None
+
+    def _may_end(
+        self, local: LocalJob, owner: Delegation, unsent: tuple[Entry, ...], now: datetime
+    ) -> bool:
+        if not (
+            local.terms.is_recalled and self._has_passed(owner, local.progress.done_until, now)
+        ):
+            return False
+        if owner.left_at is None:
+            return True
+        # The results of the outage go first, or a time that is handed back would overlap them.
+        runs = self._replica.state.runs_of_node(self._name)
+        active = {LogKey(it.id, 1) for it in runs if it.job_id == local.id and it.claimed_at}
+        return not unsent and not any(map(self._jobs.has_attempt, active - self._jobs.scripts()))
+
+    def _early(
+        self, local: LocalJob, owner: Delegation, after: datetime, now: datetime, room: int
+    ) -> tuple[Entry, ...]:
+        if self._is_for_backlog or not self._replica.state.has(Rule.EARLY_REPORTS):
+            return ()
+        return tuple(owner.early_entries(local.entries.after(max(after, now)), now)[:room])
 
     def _ended(self, local: LocalJob, entries: tuple[Entry, ...]) -> tuple[datetime, ...]:
         scripts = self._jobs.scripts()

@@ -36,6 +36,9 @@ def begin(journal: Journal, owner: Delegation, job: Job | None, process_start: d
 def acknowledge(journal: Journal, local: LocalJob, owner: Delegation) -> list[Entry]:
     """Forget and return the entries that the cluster has."""
     progress, until = local.progress, owner.reported_until
+    if local.late and local.undecided_from != owner.undecided_from:
+        local.look_at = local.late[0]
+    local.undecided_from = owner.undecided_from
     reported = local.entries.until(until)
     journal.remove(local, reported)
     if until > progress.sent_until or owner.shard != progress.shard:

@@ -118,7 +118,8 @@ class OrderTracker:
         It may not have named them, because the answer to its last report may not have reached it.
         """
         own = (it for it in state.lost.values() if it.delegated_to == self.name)
-        self._active_attempts |= {LogKey(it.id, 1) for it in own if it.reason is Reason.NODE_DOWN}
+        reasons = Reason.NODE_DOWN, Reason.RESTORED
+        self._active_attempts |= {LogKey(it.id, 1) for it in own if it.reason in reasons}
 
     def _runs_to_send(self, state: ClusterState) -> tuple[dict[str, Run], list[Run]]:
         """Return the worker's open runs by ID and its lost runs, and forget all other attempts."""

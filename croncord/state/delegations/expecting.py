@@ -13,7 +13,7 @@ from croncord.domain.model import Job, Seconds
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, tick_run_id
 from croncord.state.command import Command, LeaderCommand
-from croncord.state.runs.backlog import BACKLOG, Series, TimeRange
+from croncord.state.runs.backlog import BACKLOG, Series, TimeRange, drop_from_backlog
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.state import ClusterState, FeatureTable, Outcome
 
@@ -60,7 +60,7 @@ def expect(
         shard_index=shard[0],
         shard_count=shard[1],
     )
-    if state.has_row(job.id, row.id):
+    if state.has_row(job.id, row.id) or time in owner.early:
         return []
     is_reclaimed = owner.key not in state.delegations
     detail = reclaimed_text(owner.node) if is_reclaimed else ""
@@ -74,7 +74,7 @@ def expect(
         )
     if is_reclaimed:
         return lose(state, [row], command, detail)
-    series = tuple(it for it in (*owner.series, row.id) if it in BACKLOG.of(state))
+    series = drop_from_backlog(state, (*owner.series, row.id), sorted(owner.early))
     state.delegations.put(replace(owner, shard=shard, series=series, undecided_from=job.next_due))
     if not job.spec.target.every_node:  # its only delegation is up to date, so spare it a review
         state.delegations.changed_jobs.discard(job.id)

@@ -20,6 +20,11 @@ from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.delegations.expecting import RECLAIMED, expected_runs, lose, reclaimed_text
+from croncord.state.delegations.returning import (
+    given_to,
+    keep_for_return,
+    resume_former,
+)
 from croncord.state.deleted_jobs import job_event
 from croncord.state.failures.recording import settle_silence
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -57,6 +62,24 @@ def why_no_owner(state: ClusterState, node: Node) -> str:
 def settle_delegations(state: ClusterState, command: Command) -> list[Run]:
     """Bring the delegations of the changed jobs and nodes up to date. Return the lost records."""
     table = state.delegations
+    rows: list[Run] = []
+    removed: list[Delegation] = []
+    for job_id, nodes in sorted(_take_changes(state).items()):
+        resume_former(state, job_id, nodes, command.at)
+        for owner in filter(None, map(table.of_job(job_id).get, sorted(nodes))):
+            if _is_node_gone(state, owner):
+                removed.append(owner)
+            rows += _review(state, owner, command)
+        if (job := state.jobs.get(job_id)) and (free := nodes - table.of_job(job_id).keys()):
+            _begin(state, job, free, command)
+    if removed and state.has(Rule.RETURNING_HOSTS):
+        keep_for_return(state, removed, command.at)
+    return rows
+
+
+def _take_changes(state: ClusterState) -> dict[str, set[str]]:
+    """Return, by job ID, the nodes whose delegations may have to begin, change or end."""
+    table = state.delegations
     names: dict[str, set[str]] = {}
     for job_id in table.changed_jobs:
         names[job_id] = set(table.of_job(job_id))
@@ -71,13 +94,7 @@ def settle_delegations(state: ClusterState, command: Command) -> list[Run]:
             names.setdefault(job_id, set()).add(name)
     table.changed_jobs.clear()
     table.changed_nodes.clear()
-    rows: list[Run] = []
-    for job_id, nodes in sorted(names.items()):
-        for owner in filter(None, map(table.of_job(job_id).get, sorted(nodes))):
-            rows += _review(state, owner, command)
-        if (job := state.jobs.get(job_id)) and (free := nodes - table.of_job(job_id).keys()):
-            _begin(state, job, free, command)
-    return rows
+    return names
 
 
 def _begin(state: ClusterState, job: Job, names: Collection[str], command: Command) -> None:
@@ -135,8 +152,10 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
     """Update, recall or reclaim a delegation whose job or node has changed. Return lost records."""
     job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
-    if _is_node_gone(owner, node) or state.job_or_deleted(owner.job_id) is None:
+    if _is_node_gone(state, owner) or state.job_or_deleted(owner.job_id) is None:
         return _reclaim(state, owner, command)
+    if node and _has_joined_again(owner, node):
+        owner = given_to(node, owner, command.at)
     terms = owner.terms if job is None else _with_current_schedule(owner.terms, job)
     if job is None or node is None or terms.is_recalled or _is_unwanted(state, job, node, terms):
         terms = replace(terms, is_recalled=True)
@@ -151,13 +170,19 @@ def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Ru
     return []
 
 
-def _is_node_gone(owner: Delegation, node: Node | None) -> bool:
-    """Whether the node that got the delegation was removed or replaced. `node` has its name now."""
-    if owner.outlasts_node:
-        # After a restore, the former node may still be running until a new one has joined under
-        # its name. A restore or a join token lists a node before it has joined.
-        return node is not None and not node.joining
-    return node is None or node.disk != owner.disk
+def _is_node_gone(state: ClusterState, owner: Delegation) -> bool:
+    """Whether no node can report the delegation's times any more."""
+    node = state.nodes.get(owner.node)
+    if node is None:
+        return not owner.outlasts_node  # after a restore, it may still be running
+    if state.has(Rule.RETURNING_HOSTS):
+        return False
+    return _has_joined_again(owner, node) if owner.outlasts_node else node.disk != owner.disk
+
+
+def _has_joined_again(owner: Delegation, node: Node) -> bool:
+    # A restore or a join token lists a node before it has joined.
+    return not node.joining and (owner.outlasts_node or node.disk != owner.disk)
 
 
 def _with_stop(state: ClusterState, owner: Delegation, job: Job | None, at: datetime) -> Delegation:

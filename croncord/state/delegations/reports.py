@@ -2,12 +2,12 @@
 """A node's report of the delegated times that it has started, skipped or missed."""
 
 from collections.abc import Collection, Iterable
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from croncord.domain.delegation import Action, Delegation, Entry, run_of
+from croncord.domain.delegation import PROMPT, Action, Delegation, Entry, run_of
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -30,8 +30,6 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 EXCESS_MAX: Final = 10_000
 """After a wrong clock, a node can move a whole journal of early runs into a few seconds."""
-_PROMPT: Final = timedelta(seconds=5)
-"""A connected node reports a start within this time."""
 _MISFIRES: Final = ("late", "host_off", "returned")
 _ENDS: Final[dict[Action, tuple[RunState, Reason]]] = {
     "overlap": (RunState.SKIPPED, Reason.OVERLAP),
@@ -51,6 +49,7 @@ class JobReport(Part, frozen=True, kw_only=True):
     """The oldest version that the node will still report."""
     until: Instant
     entries: tuple[Entry, ...] = ()
+    """Those after `until` have started early."""
     newest_start: Instant | None = None
     """The time of its last started entry, which may be after `until`."""
     ended: tuple[Instant, ...] = ()
@@ -106,9 +105,12 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         unused_excess = EXCESS_MAX - owner.excess
         entries = _new_entries(owner, report, limit=seconds + unused_excess)
         times = list(entries)
+        for time in owner.early:
+            entries.pop(time, None)
         owner = replace(
             owner,
-            excess=max(0, owner.excess + len(times) - seconds),
+            excess=max(0, owner.excess + len(entries) - seconds),
+            early=tuple(it for it in owner.early if it > report.until),
             reported_until=max(owner.reported_until, report.until),
             series=drop_from_backlog(state, owner.series, times),
         )
@@ -121,6 +123,9 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             rows += self._record(state, owner, job, entry, report)
             if entry.action == "returned" and state.has(Rule.ONE_RETURNED_TIME):
                 owner = replace(owner, has_returned=True)
+        for entry in self._early_entries(state, owner, report):
+            rows += self._record(state, owner, job, entry, report)
+            owner = replace(owner, early=(*owner.early, entry.time), excess=owner.excess + 1)
         version = min(report.job_version, owner.terms.job_version)  # it cannot have a newer one
         owner = replace(
             owner,
@@ -133,6 +138,13 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         if report.is_final:
             end_delegation(state, owner, self.at)
         return rows
+
+    def _early_entries(
+        self, state: ClusterState, owner: Delegation, report: JobReport
+    ) -> list[Entry]:
+        if not state.has(Rule.EARLY_REPORTS):
+            return []
+        return owner.early_entries(report.entries, self.at)[: EXCESS_MAX - owner.excess]
 
     def _settle_expected(
         self, state: ClusterState, owner: Delegation, times: Collection[datetime], *, is_final: bool
@@ -153,7 +165,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _record(
         self, state: ClusterState, owner: Delegation, job: Job, entry: Entry, report: JobReport
     ) -> list[Run]:
-        """Store the run of one entry, unless its time has a record other than an unreported one."""
+        """Store the run of one entry, unless its time has a better record."""
         if state.has(Rule.DELEGATED_VERSIONS):
             version = delegated_version(state, owner, entry.job_version)
         else:
@@ -162,8 +174,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             return []
         run = run_of(version, self.node, owner.terms.target, owner.shard, entry, level=state.level)
         known = state.run(run.id)
-        if known and not known.is_unreported:
+        if not _may_record(owner, entry, known):
             return []
+        if entry.time > owner.reported_until:  # it has started early
+            run = replace(run, due_at=self.at)
         run = replace(
             run,
             flow=known.flow if known else self._flow_of(state, run, entry),
@@ -197,7 +211,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         """
         is_overdue = entry.is_overdue(self.at)
         is_older = report.newest_start is not None and entry.time < report.newest_start
-        if is_older and (is_overdue or self.at - entry.at > _PROMPT):
+        if is_older and (is_overdue or self.at - entry.at > PROMPT):
             return "older"
         return "newest" if is_overdue else ""
 
@@ -264,6 +278,15 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
         times = {(report.job_id, it.time) for report in self.reports for it in report.entries}
         return (it for it in state.runs_of_node(self.node) if (it.job_id, it.nominal_time) in times)
+
+
+def _may_record(owner: Delegation, entry: Entry, known: Run | None) -> bool:
+    if known and known.is_unreported:
+        return True
+    if owner.left_at is None or entry.time <= owner.left_at:
+        return known is None
+    # The leader has queued or missed this time, because it took the node for gone.
+    return entry.has_started and not (known and (known.claimed_at or known.attempts))
 
 
 def _new_entries(owner: Delegation, report: JobReport, *, limit: int) -> dict[datetime, Entry]:

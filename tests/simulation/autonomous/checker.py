@@ -73,6 +73,7 @@ class Checker(Watch):
         self._excused = defaultdict(list)
         """By host, the periods in which it could not be expected to start runs."""
         self._paused = defaultdict(list)
+        self._presumed_gone = {}
         self.checked_starts = 0
         world.account.watches.append(self)
         self._watching = [asyncio.create_task(self._watch(it)) for it in world.hosts.values()]
@@ -83,6 +84,10 @@ class Checker(Watch):
             periods[-1][1] = max(periods[-1][1], until)
         else:
             periods.append([now, until])
+
+    def presume_gone(self, name):
+        """A running host was removed, so its times count as not started until it reports them."""
+        self._presumed_gone[name] = self._world.time
 
     async def _watch(self, node):
         life, host = node.life, node.machine
@@ -160,7 +165,7 @@ class Checker(Watch):
                 row.state in (RunState.MISSED, RunState.SKIPPED)
                 or row.reason is Reason.START_FAILED
             ):
-                is_true = script is None
+                is_true = script is None or self._is_corrected(row, script)
             elif row.state in (RunState.SUCCEEDED, RunState.FAILED):
                 version = self.account.definition_of(row).environment["EDIT"]
                 facts = script and (
@@ -173,6 +178,10 @@ class Checker(Watch):
                 is_true = row.state is RunState.LOST or row.kill is not None
             if not is_true:
                 yield f"{told(row)}, but the script: {told(script)}"
+
+    def _is_corrected(self, row, script):
+        is_after_removal = script.began > self._presumed_gone.get(script.node, math.inf)
+        return is_after_removal and self.account.seen[row.id].node == script.node
 
     def _was_busy(self, job_id, time, until, node=""):
         """Whether the concurrency policy may have kept that time from starting."""

@@ -53,6 +53,17 @@ class Host(Machine):
         super().wipe()
         self.replace_store({})
 
+    def prepare_join(self):
+        """Do what `DataDir.keep_autonomous_runs` does, and lose the agent's journal."""
+        self.take_orders()
+        for key in sorted(self.parts.keys() - self.local):  # no daemon follows these any more
+            part = self.parts.pop(key)
+            self._finish(part, "lost", "power")
+            part.witness.is_forgotten = True
+        self.notes.clear()
+        self.has_whole_notes = False
+        self.is_refused = bool(self.store.values)
+
     def replace_store(self, values):
         """Lose or roll back the journal, so that the runs in it may never be reported."""
         self.store.values, self.store.is_lost = dict(values), not values

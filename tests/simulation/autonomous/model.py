@@ -10,7 +10,8 @@ An "expected" record is `pending` with the reason `unreported`.
 Checked in every reachable state:
 
     once       No time starts twice.
-    true       No record says "ran" without a start, or "missed" with one.
+    true       No record says "ran" without a start, or "missed" with one. The times after a
+               node's removal are excepted until it has joined again and reported them.
     available  A confirmed node starts the current time without any message.
     accounted  If the faults stop here, every time gets a final record, no recall stays open,
                and every start whose journal survived is recorded as "ran".
@@ -35,6 +36,7 @@ class Delegation(NamedTuple):
     reported_until: int
     is_recalled: bool = False
     is_confirmed: bool = False
+    left_at: int | None = None
 
 
 class Cluster(NamedTuple):
@@ -44,6 +46,8 @@ class Cluster(NamedTuple):
     delegation: Delegation | None = None
     last_id: int = 0
     reclaimed_until: int = 0
+    early: frozenset = frozenset()
+    former: Delegation | None = None  # of node 0, while that is removed
 
 
 class Journal(NamedTuple):
@@ -62,7 +66,8 @@ class Node(NamedTuple):
     skew: int = 0
     orders: tuple | None = None  # in flight
     report: tuple | None = None  # in flight
-    is_foreign: bool = False  # belongs to the cluster from before a restore
+    is_foreign: bool = False  # a clone, a removed node, or one from before a restore
+    will_join: bool = False
 
 
 class State(NamedTuple):
@@ -107,6 +112,12 @@ def replaced(items, old, new):
     return tuple(new if it == old else it for it in items)
 
 
+def is_untrue(s):
+    d = s.cluster.former or s.cluster.delegation
+    judged = (t for t in ALL if not d or d.left_at is None or t <= d.left_at)
+    return any((s.cluster.records[t], s.starts[t]) in (("ran", 0), ("missed", 1)) for t in judged)
+
+
 class Model:
     def __init__(self, faults, flag=""):
         words = faults.split()
@@ -128,15 +139,31 @@ class Model:
                 kind = ""
             if t <= c.reclaimed_until:
                 kind = "lost"
+            if t in c.early and self.flag != "leader_forgets_early_run":
+                kind = "ran"
             yield f"leader records {t} as {kind}", with_cluster(with_record(s, t, kind), decided=t)
         is_overdue = c.decided < s.now and self.flag != "delegate_reclaimed_times"
+        if c.former and c.wanted != 1:  # no node can run the job
+            return
         if d is None and c.wanted is not None and not is_overdue:
             after = s.now if self.flag == "delegate_from_now" else c.decided
             new = Delegation(c.last_id + 1, c.wanted, after)
             yield f"delegate after {after}", with_cluster(s, delegation=new, last_id=new.id)
         for t in range(1, s.now + 1):
             if c.records[t] == "pending" or (c.records[t], self.flag) == ("expected", "fallback"):
-                yield f"{t} is claimed and starts", started(with_record(s, t, "ran"), t)
+                yield from self.claim(s, t)
+
+    def claim(self, s, t):
+        d, j, claimed = s.cluster.delegation, s.nodes[0].journal, with_record(s, t, "ran")
+        is_returning = d and d.left_at is not None
+        if is_returning and j.entries[t] == "starting":
+            return
+        if is_returning and j.entries[t] == "ran":
+            yield f"{t} is claimed and taken over", claimed
+        elif is_returning and j.id and not j.is_stopped:  # its runner starts a run only once
+            yield f"{t} is claimed and starts", started(with_entry(claimed, 0, t, "ran"), t)
+        else:
+            yield f"{t} is claimed and starts", started(claimed, t)
 
     def timeouts(self, s):
         silent = {"silence_is_missed": "missed", "silence_is_success": "ran"}.get(self.flag, "lost")
@@ -152,12 +179,24 @@ class Model:
             return s
         first = 1 if self.flag == "report_overwrites" else d.reported_until + 1
         for t in range(first, until + 1):
-            if (s.cluster.records[t], self.flag) != ("lost", "lost_is_final"):
-                s = with_record(s, t, entries[t] or s.cluster.records[t])
+            if t not in s.cluster.early and self.may_record(d, t, entries[t], s.cluster.records[t]):
+                s = with_record(s, t, entries[t])
+        for t in range(max(until, s.cluster.decided, s.now) + 1, TIMES + 1):
+            if entries[t] == "ran":  # it has started early
+                s = with_cluster(with_record(s, t, "ran"), early=s.cluster.early | {t})
         if is_final:
             return self.returned(s if d.id == number else with_node(s, i, report=None), until)
         d = d._replace(reported_until=max(until, d.reported_until), is_confirmed=True)
         return with_cluster(s, delegation=d)
+
+    def may_record(self, d, t, entry, known):
+        if not entry or (known, self.flag) == ("lost", "lost_is_final"):
+            return False
+        if d.left_at is None or t <= d.left_at or known == "expected":
+            return True
+        if self.flag == "rejoin_reports_unstarted":
+            return True
+        return entry in ("ran", "lost") and known != "ran" and self.flag != "leader_stays_right"
 
     def returned(self, s, until):
         if self.flag == "return_frees_all":
@@ -184,6 +223,17 @@ class Model:
         s = s._replace(forgotten=frozenset(t for t in ALL if s.starts[t]))
         return with_cluster(self.returned(s, TIMES), reclaimed_until=until)
 
+    def give_back(self, s):
+        """Let node 0, which has joined again, report the times of its former delegation."""
+        d = s.cluster.former or s.cluster.delegation
+        s = with_node(with_cluster(s, former=None), 0, is_foreign=False, will_join=False)
+        if not d or d.node != 0 or s.cluster.delegation not in (None, d):
+            return s
+        if self.flag == "join_reclaims":
+            return with_cluster(self.returned(s, TIMES), reclaimed_until=s.now)
+        left_at = s.now if d.left_at is None else d.left_at
+        return with_cluster(s, delegation=d._replace(is_recalled=True, left_at=left_at))
+
     # A node
 
     def local(self, s, i):
@@ -197,21 +247,23 @@ class Model:
         if not j.id or t is None or j.is_stopped:
             return
         is_on_time = t == clock and s.now > n.since and self.flag != "boot_waits_for_cluster"
-        if is_on_time or n.has_barrier or self.flag == "catch_up_alone":
+        has_passed = n.has_barrier and (t <= s.cluster.decided or self.is_healthy)
+        if is_on_time or has_passed or self.flag == "catch_up_alone":
             yield f"node {i} journals {t}", with_entry(s, i, t, "starting")
         if t < clock and not self.is_healthy:  # any misfire policy
             yield f"node {i} notes {t} as missed", with_entry(s, i, t, "missed")
 
     def take_orders(self, s, i, d):
         n, j = s.nodes[i], s.nodes[i].journal
+        starts = tuple(it if it in ("ran", "lost") else "" for it in j.entries)
         if j.id and (d is None or d.id != j.id):
             j = Journal()
         if d and not j.id:
             since = 0 if self.flag == "new_journal_catches_up" else n.process_since
-            j = Journal(d.id, since, is_stopped=d.is_recalled)
+            j = Journal(d.id, since, starts, is_stopped=d.is_recalled)
         if d:
             floor = max(j.floor, d.reported_until)
-            entries = NONE[: floor + 1] + j.entries[floor + 1 :]
+            entries = NONE[: d.reported_until + 1] + j.entries[d.reported_until + 1 :]
             if d.is_recalled and not j.is_stopped and not self.is_healthy:
                 late = range(floor + 1, s.now + n.skew + (s.now <= n.since))
                 # The newest is returned to the leader, which catches up on it or misses it.
@@ -222,6 +274,9 @@ class Model:
 
     def messages(self, s, i):
         n, j, d = s.nodes[i], s.nodes[i].journal, s.cluster.delegation
+        if n.will_join and "starting" not in j.entries:
+            kept = Journal() if self.flag == "join_drops_journal" else j
+            yield f"node {i} joins again", self.give_back(self.restart(s, kept))
         if n.is_foreign:
             return
         if n.report:
@@ -289,7 +344,13 @@ class Model:
             case "lose_journal":
                 return self.restart(lossy, Journal())
             case "wipe":
-                return self.reclaim(with_node(self.restart(lossy, Journal()), 0, is_foreign=False))
+                return self.give_back(self.restart(lossy, Journal()))
+            case "remove" if d and d.node == 0:  # the host is cut off, and runs on
+                ended = self.reclaim(s)._replace(forgotten=s.forgotten)
+                ended = with_cluster(ended, former=d._replace(left_at=s.now))
+                return with_node(
+                    ended, 0, is_foreign=True, will_join=True, orders=None, report=None
+                )
             case "reclaim":  # the host is off, and reaches the cluster when it boots
                 return self.take_orders(self.reclaim(self.restart(s, j)), 0, None)
             case "reclaim_live":
@@ -320,11 +381,12 @@ class Model:
                 return s._replace(nodes=(*s.nodes, twin))
             case "backup" if d:
                 return s._replace(copy=s.cluster)
-            case "restore" if s.copy and "wipe" in s.faults:  # the node runs on until it rejoins
+            case "restore" if s.copy and not j.is_stopped:  # the node runs on until it joins again
                 records = replaced(s.copy.records, "pending", "lost")
                 cluster = s.copy._replace(records=records)
-                s = s._replace(cluster=cluster, copy=None, forgotten=frozenset(ALL))
-                s = with_node(s, 0, is_foreign=True, orders=None, report=None)
+                delivered = {t for t in ALL if s.starts[t] and j.entries[t] != "ran"}
+                s = s._replace(cluster=cluster, copy=None, forgotten=s.forgotten | delivered)
+                s = with_node(s, 0, is_foreign=True, will_join=True, orders=None, report=None)
                 return self.reclaim(s) if self.flag == "restore_ends_delegation" else s
         return None
 
@@ -353,7 +415,7 @@ class Model:
     def violation(self, s):
         if max(s.starts) > 1:
             return "once"
-        if {("ran", 0), ("missed", 1)} & set(zip(s.cluster.records, s.starts, strict=True)):
+        if is_untrue(s):
             return "true"
         if not self.is_available(s):
             return "available"
@@ -386,9 +448,7 @@ class Model:
 
     def judge_end(self, s):
         records, d = s.cluster.records, s.cluster.delegation
-        if max(s.starts) > 1 or {("ran", 0), ("missed", 1)} & set(
-            zip(records, s.starts, strict=True)
-        ):
+        if max(s.starts) > 1 or is_untrue(s):
             return ""  # the search reaches that state itself, and names the right property
         if d and d.is_recalled and not s.nodes[d.node].is_foreign:
             return "accounted"
@@ -441,6 +501,7 @@ DESIGN = {
     "older_disk": "snapshot rollback pause",
     "clocks": "clock_ahead clock_back pause restart",
     "restored": "backup restore wipe",
+    "removed": "remove pause reboot",
 }
 MISTAKES = {
     "fallback": "",
@@ -464,13 +525,18 @@ MISTAKES = {
     "new_journal_catches_up": "lose_journal",
     "catch_up_alone": "snapshot rollback",
     "report_overwrites": "snapshot rollback",
-    "reclaim_until_decided": "wipe",
+    "reclaim_until_decided": "reclaim retarget",
     "delegate_reclaimed_times": "reclaim retarget",
     "report_of_old_instance": "snapshot rollback",
     "clock_repeats_runs": "clock_ahead clock_back",
     "clock_keeps_future": "clock_ahead clock_back",
     "clock_undoes_sent": "clock_ahead clock_back",
-    "restore_ends_delegation": "backup restore wipe",
+    "restore_ends_delegation": "backup restore",
+    "join_drops_journal": "remove",
+    "join_reclaims": "backup restore",
+    "leader_stays_right": "remove",
+    "rejoin_reports_unstarted": "remove reboot",
+    "leader_forgets_early_run": "clock_ahead",
 }
 LIMITS = {
     "isolated_clone": "clone",

@@ -41,7 +41,9 @@ class Scenario(Stage):
         edits += [self.pause_cluster, self.run_now, self.delete]
         faults = [self.cut, self.cut_one_way, self.crash, self.power_cut, self.freeze, self.drain]
         faults += [self.stop_members, self.slow_network, self.break_store]
-        faults += self.rng.choice([[self.set_clock] * 2, [self.lose_journal, self.reclaim]])
+        faults += self.rng.choice(
+            [[self.set_clock] * 2, [self.lose_journal, self.reclaim, self.join_again]]
+        )
         actors = [self._repeat(self.rng.sample(edits, 5), JOBS) for _ in range(2)]
         if not self.is_healthy:
             actors += [self._repeat(self.rng.sample(faults, 4), HOSTS) for _ in range(2)]
@@ -177,6 +179,22 @@ class Scenario(Stage):
             node.set_clock(self.rng.choice([-45, -8, 8, 45]) * 1000)
             await self._outage()
             node.set_clock(0)
+
+    async def join_again(self, node):
+        """A worker is cut off, and then replaces itself."""
+        if node.name not in self.world.worker_names:
+            return
+        node.cut_off()
+        await self._outage()
+        while not await node.is_admitted():
+            node.cut_off()
+            await asyncio.sleep(3)
+        was_running = node.life is not None
+        node.kill()
+        node.replace_data()
+        node.reconnect()
+        if was_running:
+            node.boot()
 
     async def reclaim(self, node):
         """The host stays off until its journal is gone."""

@@ -17,6 +17,8 @@ from croncord.state.runs import scheduling
 from croncord.state.runs.starting import with_version
 from tests.simulation.autonomous import test_autonomous_edits as edits
 from tests.simulation.autonomous import test_autonomous_outages as outages
+from tests.simulation.autonomous import test_autonomous_rejoining as rejoining
+from tests.simulation.autonomous.host import Host
 from tests.simulation.autonomous.model import MISTAKES
 from tests.simulation.cluster.descriptions import EPOCH
 
@@ -97,7 +99,7 @@ def delegate_from_now(right, state, job, *rest):
     Delegation,
     "has_passed",
     "accounted",
-    outages.test_early_runs_are_reported_only_when_the_leader_has_passed_them,
+    outages.test_early_runs_keep_their_times,
 )
 def report_before_decision(*_):
     return True
@@ -223,6 +225,50 @@ def restore_ends_delegation(right, self):
     for key in list(self._state.delegations):
         del self._state.delegations[key]
     return right(self)
+
+
+REMOVED_HOST = rejoining.test_failures_of_a_removed_host_replace_the_leaders_records
+
+
+@mistake(Host, "prepare_join", "once", REMOVED_HOST)
+def join_drops_journal(_right, self):
+    self.wipe()
+
+
+@mistake(
+    owners,
+    "_review",
+    "accounted",
+    rejoining.test_failure_during_the_outage_is_open_before_and_after_its_report,
+)
+def join_reclaims(right, state, owner, command):
+    node = state.nodes.get(owner.node)
+    return (owners._reclaim if node and node.disk != owner.disk else right)(state, owner, command)
+
+
+@mistake(reports, "_may_record", "accounted", REMOVED_HOST)
+def leader_stays_right(right, owner, entry, known):
+    return right(replace(owner, left_at=None), entry, known)
+
+
+@mistake(
+    reports,
+    "_may_record",
+    "double",
+    rejoining.test_times_that_a_removed_host_has_missed_keep_their_one_record,
+)
+def rejoin_reports_unstarted(right, owner, entry, known):
+    return right(owner, replace(entry, action="started"), known)
+
+
+@mistake(
+    scheduling,
+    "expect",
+    "expected",
+    outages.test_more_early_runs_than_the_state_keeps_have_one_result_each,
+)
+def leader_forgets_early_run(right, state, owner, *rest, **named):
+    return right(state, replace(owner, early=()), *rest, **named)
 
 
 @pytest.mark.smoke

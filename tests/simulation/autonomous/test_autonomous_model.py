@@ -17,7 +17,8 @@ def by_cost(cases):
 
 
 @pytest.mark.parametrize(
-    ("name", "faults"), by_cost({"no_faults": "", "reboot": "reboot", "pause": "pause"} | DESIGN)
+    ("name", "faults"),
+    by_cost({"no_faults": "", "reboot": "reboot", "pause": "pause", "removal": "remove"} | DESIGN),
 )
 def test_protocol_holds(name, faults):
     _, broken, trace = Model(faults).explore()

@@ -445,10 +445,59 @@ def test_runs_start_by_the_clock_of_their_host(name, offset):
 
 
 @case(overlap="allow")
-async def test_early_runs_are_reported_only_when_the_leader_has_passed_them(s):
+async def test_early_runs_keep_their_times(s):
     s.w1.set_clock(100_000)
     await s.at(150)
     assert s.results(120, 140) == RAN
+
+
+@pytest.mark.smoke
+@case(schedule=every(120))
+async def test_connected_node_catches_up_on_no_time_in_the_clusters_future(s):
+    s.w1.set_clock(150_000)
+    await s.at(40)
+    s.w1.set_clock(0)
+    await s.at(125)
+    assert 120 <= s.scripts()[120].began < 120.1
+
+
+@case(schedule=every(120))
+async def test_node_whose_clock_stays_ahead_catches_up_at_the_clusters_time(s):
+    await s.at(80)
+    s.w1.set_clock(80_000)
+    await s.at(125)
+    assert 115 <= s.scripts()[120].began < 125
+
+
+@case(schedule=every(120), script="play 1 100 0")
+async def test_early_run_is_recorded_at_once_and_not_repeated(s):
+    s.w1.set_clock(100_000)
+    await s.at(30)
+    assert (s.results(120), len(s.state.failures)) == ({"failed"}, 1)
+    s.w1.set_clock(0)
+    s.w1.reboot()
+    await s.at(200)
+    assert (s.starts(), s.results(120), len(s.state.failures)) == ([120], {"failed"}, 1)
+
+
+@case(overlap="allow")
+async def test_more_early_runs_than_the_state_keeps_have_one_result_each(s):
+    s.w1.set_clock(200_000)
+    await s.at(125)
+    assert s.results(*tens(220, 310)) == RAN
+    s.w1.set_clock(0)
+    await s.at(340)
+    assert {len(s.world.account.rows[s.record(it).id]) for it in tens(220, 310)} == {1}
+
+
+@case()
+async def test_runs_of_a_clock_that_stays_a_day_ahead_are_recorded_now(s):
+    s.w1.set_clock(86_400_000)
+    await s.at(46)
+    early = [it for it in s.world.witnesses if time_of(it) > 86_400]
+    assert len(early) >= 3
+    assert {s.world.account.seen[it.key.run_id].state for it in early} == {"succeeded"}
+    s.w1.set_clock(0)
 
 
 async def jump_ahead_and_back(s, seconds):

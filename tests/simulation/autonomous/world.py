@@ -4,19 +4,22 @@ import asyncio
 import random
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial
 from types import SimpleNamespace
 
 from msgspec.structs import replace
 
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.feature_level import LEVEL, Rule
-from croncord.domain.node_model import Node
+from croncord.domain.node_model import JoinToken, Node
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.protocol.worker import Attach
 from croncord.service.cluster.worker_sessions import WorkerSessions
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.image import decode_image, encode_image
 from croncord.state.restoring import RestoreParameters, Restoring
@@ -77,10 +80,11 @@ class MemberNode(HostNode):
             cipher=lambda *_: None,
             cluster_secrets=(SECRET,),
         )
+        accept = partial(setattr, self.machine, "is_refused", False)
         identity = MemberIdentity(
             name=self.name, instance=self.machine.boot, replica=self.member, clock=self.clock
         )
-        self._spawn(self.life, "identity", identity.run(lambda _: self.kill()))
+        self._spawn(self.life, "identity", identity.run(lambda _: self.kill(), accept))
 
     def _agent_options(self, rng):
         return self.machine.agent_options(rng)
@@ -103,6 +107,35 @@ class WorkerNode(HostNode):
             await world.do(RemoveNode, name=self.name, force=True)
         await world.do(PutNode, node=self._node())
         self.boot()
+
+    async def join_again(self, seconds=0):
+        """Do what `croncord join --replace-data` does: only the autonomous jobs stay."""
+        self.kill()
+        await asyncio.sleep(seconds)
+        assert await self.is_admitted()
+        self.replace_data()
+        self.reconnect()
+        self.boot()
+
+    async def is_admitted(self):
+        world, now = self.world, self.world.instant()
+        token = JoinToken(
+            id=f"{self.name} {world.time}",
+            key="",
+            role="worker",
+            name=self.name,
+            expires_at=now + timedelta(hours=1),
+            created_at=now,
+        )
+        await world.attempt(PutJoinToken, token=token)
+        admission = {"http": "", "raft": "", "role": "worker", "request_sha256": token.id}
+        call = await world.attempt(AdmitNode, name=self.name, token_id=token.id, **admission)
+        return call.result == "ok"
+
+    def replace_data(self):
+        self.machine.prepare_join()
+        self.disk.id += "'"
+        self.cluster_id = self.world.account.state.cluster_id
 
     def _node(self):
         now = self.world.instant()
@@ -227,7 +260,7 @@ class AutonomousWorld(World):
     def backup(self):
         return self.instant(), tuple(encode_image(self.account.state, []))
 
-    def restore(self, backup, *, catch_up):
+    def restore(self, backup, *, catch_up, on_same_hosts=False):
         """Replace all members by new ones from a backup. The workers are not part of that cluster."""
         account, (backup_at, image) = self.account, backup
         account.state = state = decode_image(image)[0]
@@ -235,14 +268,14 @@ class AutonomousWorld(World):
         term = max(it.disk.term for it in self.nodes.values())
         for node in self.nodes.values():
             node.kill()
-            node.machine.wipe()
+            (node.machine.prepare_join if on_same_hosts else node.machine.wipe)()
             node.disk = Disk(id=f"{node.disk.id}'", term=term, base_term=term)
         parameters = RestoreParameters(
             at=self.instant(),
             backup_at=backup_at,
             cluster_id="restored",
             session_key=b"r" * 32,
-            nodes=tuple(it._node() for it in self.nodes.values()),
+            nodes=tuple(replace(it._node(), disk="", joining=True) for it in self.nodes.values()),
             rows_per_job=1000,
             catch_up=catch_up,
         )

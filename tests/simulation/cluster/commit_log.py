@@ -273,7 +273,7 @@ class Account:
     def _file(self, row: Run, command: Command, before: dict, now: float) -> None:
         known = self.rows.setdefault(row.id, [])
         # The real result replaces `lost` (reference/guarantees.md).
-        if known and known[-1].state is not RunState.LOST:
+        if known and known[-1].state is not RunState.LOST and not row.corrects(known[-1]):
             text = f"two final rows: {_short(known[-1])} and {_short(row)}"
             self.problems.append(("double", text))
         known.append(row)

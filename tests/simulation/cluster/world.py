@@ -296,7 +296,7 @@ class SimulatedNode:
                 await member.barrier()
                 me = member.state.nodes.get(self.name)
                 is_same_boot = me is not None and me.boot in ("", self.machine.boot)
-                if not is_same_boot or me.capabilities != self.capabilities:
+                if not is_same_boot or me.joining or me.capabilities != self.capabilities:
                     await member.propose(PutNode(at=self.clock.now(), node=self._node()))
             except (NoLeader, OutcomeUnknown):
                 await self.clock.sleep(0.5)

@@ -444,20 +444,39 @@ async def test_one_percent_beyond_the_run_limit_is_deleted_every_ten_minutes(sto
 
 def unreported(run):
     return msgspec.structs.replace(
-        run, state=RunState.LOST, reason=Reason.UNREPORTED, finished_at=NOW, log=LogInfo()
+        run,
+        state=RunState.LOST,
+        reason=Reason.UNREPORTED,
+        finished_at=NOW,
+        log=LogInfo(),
+        claimed_at=None,
     )
 
 
-@pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.SKIPPED, RunState.LOST])
-async def test_a_report_replaces_an_unreported_record_and_never_the_reverse(
-    run_history, tmp_path, state
+def missed(run):
+    return msgspec.structs.replace(unreported(run), state=RunState.MISSED, reason=Reason.NO_TARGET)
+
+
+@pytest.mark.parametrize(
+    ("state", "presumed"),
+    [
+        (RunState.SUCCEEDED, unreported),
+        (RunState.SKIPPED, unreported),
+        (RunState.LOST, unreported),
+        (RunState.FAILED, missed),
+    ],
+)
+async def test_a_report_replaces_a_presumed_record_and_never_the_reverse(
+    run_history, tmp_path, state, presumed
 ):
-    real = msgspec.structs.replace(row(3), state=state, trigger=Trigger.CATCH_UP)
+    real = msgspec.structs.replace(
+        row(3), state=state, trigger=Trigger.CATCH_UP, delegated_to="w1", claimed_at=NOW
+    )
     stale = await RunHistoryStore.start(tmp_path / "stale")
-    stale.put([unreported(row(3))])
-    run_history.put([real, unreported(real)])
+    stale.put([presumed(row(3))])
+    run_history.put([real, presumed(real)])
     await run_history.flush()
-    run_history.put([unreported(real)])
+    run_history.put([presumed(real)])
     for own, other in ((run_history, stale), (stale, run_history)):
         await RunHistorySync(
             own,

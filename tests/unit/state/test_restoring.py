@@ -9,6 +9,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Dependency, ForEach, Misfire, Retention, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.restoring import FENCE_STEP, RestoreParameters, Restoring
 from tests.support.builders import NOON, Cluster, at, node
 from tests.support.state.restores import Disk
@@ -214,8 +215,14 @@ def test_an_autonomous_job_stays_with_its_node_until_that_has_joined(name, catch
     assert cluster.state.delegations.unconfirmed_nodes(job.id) == [name]
 
     cluster.do(PutNode(at=cluster.now, node=node(name, disk="new", level=LEVEL)))
-    cluster.decide()
+    owner = cluster.state.delegations.of_job(job.id)[name]
+    assert (owner.disk, owner.terms.is_recalled) == ("new", True)
+    nothing = JobReport(
+        job_id=job.id, delegation=owner.terms.id, job_version=1, until=cluster.now, is_final=True
+    )
+    cluster.do(ReportRuns(at=cluster.now, node=name, instance="", member="n1", reports=(nothing,)))
 
+    assert [it.silence for it in cluster.state.failures.of_job(job.id)] == [None]
     expected = [(f"12:0{n}", "lost", "unreported") for n in range(1, 7)]
     recorded = sorted(set(told([*rows, *cluster.state.recent[job.id]])))
     assert (recorded, cluster.open_runs()) == (expected, [])

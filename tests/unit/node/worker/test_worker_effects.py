@@ -90,7 +90,7 @@ COMMANDS = {
     ),
     RemoveNode: Row(
         "An ephemeral worker leaves. Its autonomous jobs return, and its secrets stay on record.",
-        {"nodes", "workers", "removed", "delegations"},
+        {"nodes", "workers", "removed", "delegations", "delegations_of_removed_nodes"},
         lambda _site, work, _node: {"name": work.node, "deregisters": True, "force": True},
     ),
     ClaimRuns: Row(
