@@ -8,6 +8,7 @@ BACKUPS_MARK: Final = ".croncord"
 """In a backup directory that the node created. Without it, `backups` may be the jobs' `~/backups`."""
 JOB_HOME: Final = "job-home"
 JOB_HOME_RECORD: Final = "job-home.json"
+RUNS: Final = "runs"
 VAULT_STATE: Final = "vault.json"
 AUTONOMOUS_STORE: Final = "autonomous.journal"
 AUTONOMOUS_REFUSED: Final = "autonomous.refused"
@@ -24,7 +25,6 @@ MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls
 """Files and directories that only a member has."""
 SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
 _OTHER_FILES: Final = (
-    "runs",
     "agent.journal",
     "agent.new",
     "worker.key",
@@ -33,7 +33,6 @@ _OTHER_FILES: Final = (
     "node.json",
     VAULT_STATE,
     RESTORING,
-    *AUTONOMOUS_FILES,
 )
 REPLACED_FILES: Final = (
     *(name for name in (*MEMBER_FILES, *_OTHER_FILES) if name not in SIGNS_OF_USE),
@@ -48,6 +47,8 @@ _HOST_FILES: Final = (
     BACKUPS,
     JOB_HOME,
     JOB_HOME_RECORD,
+    RUNS,
+    *AUTONOMOUS_FILES,
 )
 """These stay when the node's data is replaced."""
 

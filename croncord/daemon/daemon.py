@@ -141,7 +141,8 @@ async def serve(
         if (settings.data_dir / AUTONOMOUS_STORE).exists():
             from croncord.daemon.recovery import standalone  # noqa: PLC0415  # keeps others small
 
-            if not await standalone.run_until_startable(settings, Watchdog(manager, SystemClock())):
+            liveness = Watchdog(manager, SystemClock())
+            if not await standalone.run_until_startable(settings, advice, liveness):
                 return 0
         room = DiskSpace(settings.data_dir)
         probes = Probes()
@@ -657,8 +658,9 @@ class Daemon(BackgroundTasks):
 
     def _leave(self) -> None:
         self._close_store()
-        self._node_dir.delete_delegations()  # a write may have brought the file back
         name, is_worker = self._settings.name, self._node_dir.is_worker_dir
+        if is_worker:
+            self._node_dir.delete_delegations()  # a write may have brought the file back
         self._say(f"{name} is now a worker" if is_worker else removal_message(name))
         self._end(0 if is_worker else NodeRemoved.exit_code)
 

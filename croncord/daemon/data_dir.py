@@ -21,17 +21,20 @@ import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import msgspec
 
 from croncord.config.data_files import (
     AUTONOMOUS_FILES,
+    AUTONOMOUS_REFUSED,
+    AUTONOMOUS_STORE,
     HISTORY_FILES,
     MEMBER_FILES,
     REPLACED_FILES,
     REPLACED_PREFIX,
     RESTORING,
+    RUNS,
     SIGNS_OF_USE,
 )
 from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
@@ -39,6 +42,7 @@ from croncord.config.settings import SECRET_CHARACTERS_MIN, Settings, read_secre
 from croncord.domain.model import Instant
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
+from croncord.node.shim.order import read_order
 from croncord.protocol.join import OwnKey
 from croncord.storage.lock_table import has_data
 from croncord.storage.private_file import write_private
@@ -46,6 +50,9 @@ from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_utc
 
 log = logging.getLogger(__name__)
+
+_JOINING: Final = b"joining\n"
+"""In the file that otherwise marks a refused copy of a node."""
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -332,9 +339,23 @@ class DataDir:
         return self.is_worker_dir or self.record().replaces_history
 
     def delete_delegations(self) -> None:
-        """Delete the autonomous jobs, which belong to one cluster and disk ID."""
         for name in AUTONOMOUS_FILES:
             (self._data_dir / name).unlink(missing_ok=True)
+
+    def keep_autonomous_runs(self, replaced: Path) -> None:
+        """Prepare the autonomous jobs for another cluster or identity, and move other runs aside.
+
+        The node reports their runs when it has joined, and starts none until then.
+        """
+        mark = self._data_dir / AUTONOMOUS_REFUSED
+        if mark.exists() and mark.read_bytes() != _JOINING:  # the original node has the real ones
+            self.delete_delegations()
+        elif (self._data_dir / AUTONOMOUS_STORE).exists():
+            write_private(mark, _JOINING)
+        for directory in (self._data_dir / RUNS).glob("*.*"):
+            if directory.is_dir() and not read_order(str(directory)).get("is_local"):
+                (replaced / RUNS).mkdir(mode=0o700, parents=True, exist_ok=True)
+                directory.rename(replaced / RUNS / directory.name)
 
     def delete_member_stores(self) -> None:
         """Delete the stores of a former member that has become a worker."""
@@ -368,7 +389,7 @@ class DataDir:
     def _move(self, names: Iterable[str], at: datetime) -> Path:
         target = self.replaced_dir(at)
         target.mkdir(mode=0o700)
-        self.delete_delegations()
+        self.keep_autonomous_runs(target)
         for name in names:
             with contextlib.suppress(FileNotFoundError):
                 (self._data_dir / name).rename(target / name)
@@ -376,9 +397,9 @@ class DataDir:
 
     def leave(self, *, name: str, at: datetime, pod_uid: str = "") -> None:
         """Record the node's removal and delete its credentials, or record its change to a worker."""
-        self.delete_delegations()
         record = self.record()
         if record.disk and record.role != "worker":
+            self.delete_delegations()
             self.store_cluster_record(msgspec.structs.replace(record, role="worker"))
             return
         note = RemovalNote(name=name, cluster_id=record.cluster_id, at=at, pod_uid=pod_uid)

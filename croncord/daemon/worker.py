@@ -19,6 +19,7 @@ import msgspec
 
 from croncord import __version__
 from croncord.clock import SystemClock, to_milliseconds
+from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import (
@@ -234,6 +235,7 @@ class Worker:
         self._agent, self._probe = self._execution.agent, self._execution.probe
         self._attachment.on_file_watches = self._execution.files.update
         self._attachment.on_duplicate = duplicate.update
+        self._attachment.has_autonomous_jobs = (settings.data_dir / AUTONOMOUS_STORE).exists
         self._is_dismissed = asyncio.Event()
         self._must_stop = asyncio.Event()
         self.starts_again = False

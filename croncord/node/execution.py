@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from croncord import __version__
 from croncord.clock import Clock
-from croncord.config.data_files import AUTONOMOUS_STORE
+from croncord.config.data_files import AUTONOMOUS_STORE, RUNS
 from croncord.config.settings import Settings
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.record import Run
@@ -70,7 +70,7 @@ def build_execution(
 
     `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last four.
     """
-    runs = settings.data_dir / "runs"
+    runs = settings.data_dir / RUNS
     unit, mounts = prepare_own_unit(), MountWait()
     if unit.is_main:
         repair_old_guards()
@@ -116,7 +116,7 @@ def build_execution(
         if store.is_closed:
             return "the node is leaving the cluster"
         if duplicate.is_set:
-            return "the cluster refuses this copy of the node"
+            return "the cluster has not accepted this copy of the node"
         if may_be_refused():
             return "the node is checking with the cluster that it is not a copy"
         if not settings.run_jobs:

@@ -70,10 +70,14 @@ class KeyClaim(NamedTuple):
 class Revoked(Unauthenticated):
     """The key belongs to a removed worker. The worker trusts this only with a valid `proof`."""
 
-    def __init__(self, name: str, proof: bytes, *, may_rejoin: bool) -> None:
+    def __init__(
+        self, name: str, proof: bytes, *, may_rejoin: bool, is_awaited: bool = False
+    ) -> None:
         super().__init__(f"the worker {name[:128]} was removed from the cluster")
         self.proof = proof
         self.may_rejoin = may_rejoin
+        self.is_awaited = is_awaited
+        """Whether only a restore has removed it, and no node has joined under its name since."""
 
 
 class RevocationNotice(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,6 +86,7 @@ class RevocationNotice(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
     proof: bytes
     may_rejoin: bool
+    is_awaited: bool = False
 
 
 class DuplicateNode(Conflict):

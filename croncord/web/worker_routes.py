@@ -81,7 +81,10 @@ class WorkerEndpoint:
             key = await self._sessions.keys.authenticate(claim, check, address)
         except Revoked as error:
             notice = RevocationNotice(
-                detail=error.message, proof=error.proof, may_rejoin=error.may_rejoin
+                detail=error.message,
+                proof=error.proof,
+                may_rejoin=error.may_rejoin,
+                is_awaited=error.is_awaited,
             )
             body = msgspec.json.encode(notice)
             return web.Response(status=error.status, body=body, content_type="application/json")

@@ -93,7 +93,7 @@ def transaction(data_dir: Path, replaced: Path | None) -> Iterator[None]:
         roll_back(data_dir)
         raise
     if replaced is not None:
-        DataDir(replaced).delete_delegations()
+        DataDir(data_dir).keep_autonomous_runs(replaced)
 
 
 def _move_aside(data_dir: Path, replaced: Path) -> None:

@@ -1,17 +1,21 @@
-"""Runs a member's autonomous jobs while its address, certificate or disk keeps it from starting."""
+"""Runs a member's autonomous jobs while its address, certificate, disk or Raft data delay its start."""
 
 import asyncio
 import logging
 import signal
-from contextlib import closing
+from collections.abc import Callable, Coroutine
+from contextlib import closing, suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings
 from croncord.daemon.container import shutdown
+from croncord.daemon.container.probes import Probes
 from croncord.daemon.data_dir import DataDir, cluster_secret
 from croncord.daemon.disk_space import DiskSpace
+from croncord.daemon.recovery.advice import Advice
+from croncord.daemon.recovery.damage import check_essential_files, wait_for_intact_members
 from croncord.daemon.renewal import load_tls, node_tls
 from croncord.daemon.setup.config_check import check_address
 from croncord.daemon.watchdog import Watchdog
@@ -33,17 +37,49 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 2.0
 
 
-async def run_until_startable(settings: Settings, liveness: Watchdog) -> bool:
-    """Act like a worker that knows no member. Return False if the node was stopped meanwhile."""
+async def run_until_startable(settings: Settings, advice: Advice, liveness: Watchdog) -> bool:
+    """Return False if the node was stopped meanwhile. Raises ConfigError."""
     node_dir, clock = DataDir(settings.data_dir), SystemClock()
     node_dir.check_not_removed()
     if (secret := cluster_secret(settings, node_dir)) is None:
         return True
     vault = SecretVault(secret, accepted=settings.read_accepted_secrets())
     check = partial(_start_problem, settings, node_dir, vault)
-    if not (problem := await in_own_thread(check)):
+    if problem := await in_own_thread(check):
+        log.error("%s Until then, this node runs only its autonomous jobs.", problem)
+    elif not node_dir.has_lost_journal:
         return True
-    log.error("%s Until then, this node runs only its autonomous jobs.", problem)
+
+    async def until_startable() -> None:
+        nonlocal problem
+        while problem:
+            await clock.sleep(CHECK_SECONDS)
+            problem = await in_own_thread(check)
+        if node_dir.has_lost_journal:
+            check_essential_files(settings, advice)  # the only member has nobody to wait for
+            problem = "this node has lost its Raft data, and waits for the other members"
+            probes = Probes()
+            async with (
+                probes.served_at("health_http", settings.health_http),
+                probes.served_at("http", settings.http),
+            ):
+                await wait_for_intact_members(settings, advice, clock)
+
+    if not problem:  # fail before systemd is told that the node has started
+        check_essential_files(settings, advice)
+    liveness.serving(lambda: f"running only autonomous jobs: {problem}")
+    return await _run_jobs(settings, vault, liveness, until=until_startable)
+
+
+async def _run_jobs(
+    settings: Settings,
+    vault: SecretVault,
+    liveness: Watchdog,
+    *,
+    until: Callable[[], Coroutine[Any, Any, None]],
+) -> bool:
+    """Act like a worker that knows no member. Return False if the node was stopped meanwhile."""
+    clock = SystemClock()
     stores, must_stop = ExternalStores(settings), asyncio.Event()
     cluster = Attachment(
         greeting=Attach(name=settings.name, disk="", cluster_id=""),
@@ -76,21 +112,22 @@ async def run_until_startable(settings: Settings, liveness: Watchdog) -> bool:
     for number in signals:
         loop.add_signal_handler(number, must_stop.set)
     loop.add_signal_handler(signal.SIGHUP, log.warning, "restart the node to change its settings")
-    liveness.serving(lambda: f"running only autonomous jobs: {problem}")
     with closing(execution.store):
         async with asyncio.TaskGroup() as group:
             parts = execution.agent.run(), execution.mounts.wait(clock), liveness.run()
             tasks = [group.create_task(it) for it in parts]
-            while problem and not must_stop.is_set():
-                await clock.sleep(CHECK_SECONDS)
-                problem = await in_own_thread(check)
+            waiting, stopping = asyncio.create_task(until()), group.create_task(must_stop.wait())
+            await asyncio.wait([waiting, stopping], return_when=asyncio.FIRST_COMPLETED)
+            waiting.cancel()
             seconds = await shutdown.begin(settings, execution) if must_stop.is_set() else None
             if seconds is not None:
                 liveness.waiting_for_runs(seconds + shutdown.AFTER_WAIT_SECONDS)
                 await shutdown.end_runs(seconds, execution, cluster, clock)
             await execution.agent.drain(timeout_seconds=DRAIN_SECONDS)
-            for task in tasks:
+            for task in (*tasks, stopping):
                 task.cancel()
+    with suppress(asyncio.CancelledError):  # the node was stopped
+        await waiting
     for number in signals:
         loop.remove_signal_handler(number)
     return not must_stop.is_set()

@@ -34,7 +34,10 @@ def instance_timer(data_dir: Path) -> Callable[[], float]:
 
 
 class DuplicateMark:
-    """Whether the cluster last refused this node as a copy. With autonomous jobs, it is stored."""
+    """Whether the cluster last refused this node as a copy, or has yet to see it after a join.
+
+    With autonomous jobs, it is stored.
+    """
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / AUTONOMOUS_REFUSED

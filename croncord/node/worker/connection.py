@@ -118,6 +118,7 @@ class Attachment:
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
         self.on_duplicate: Callable[[bool], None] = lambda _: None
         """Called with True when the cluster refuses this copy, and False when that has ended."""
+        self.has_autonomous_jobs: Callable[[], bool] = bool
         self._refused: tuple[float, float] | None = None
         """The first and last refusal as a duplicate since the last connection."""
         self._state = ClusterState()
@@ -246,7 +247,7 @@ class Attachment:
             try:
                 self.link = await self._connect(url, greeting, self._take)
             except Revoked as error:
-                self._on_dismissed(Dismissed(may_rejoin=error.may_rejoin))
+                refusal = self._follow_removal(url, error)
                 break
             except CronCordError as error:
                 if error.message != self._logged.get(url):
@@ -272,6 +273,20 @@ class Attachment:
                 self.on_duplicate(False)
         self.refusal = "" if self.link else refusal
         return self.link is not None
+
+    def _follow_removal(self, url: str, error: Revoked) -> str:
+        """Leave the cluster, unless autonomous jobs must outlast a restore. Return why it waits."""
+        if not (error.is_awaited and self.has_autonomous_jobs()):
+            self._on_dismissed(Dismissed(may_rejoin=error.may_rejoin))
+            return ""
+        refusal = (
+            "the cluster was restored from a backup, so this worker runs only its autonomous jobs "
+            f"until it joins again; run `croncord cluster join-token --name {self._name}` on a member"
+        )
+        if self._logged.get(url) != refusal:
+            self._logged[url] = refusal
+            log.warning("%s", refusal)
+        return refusal
 
     def _note_refusal(self, error: CronCordError) -> None:
         if isinstance(error, DuplicateNode | OutdatedCopy):

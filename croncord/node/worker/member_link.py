@@ -263,7 +263,9 @@ async def _answer(url: str, reader: asyncio.StreamReader, name: str, secret: byt
     with suppress(msgspec.MsgspecError):
         notice = msgspec.json.decode(body, type=RevocationNotice)
         if hmac.compare_digest(notice.proof, revocation_of(secret)):
-            raise Revoked(name, notice.proof, may_rejoin=notice.may_rejoin)
+            raise Revoked(
+                name, notice.proof, may_rejoin=notice.may_rejoin, is_awaited=notice.is_awaited
+            )
     try:
         problem = msgspec.json.decode(body, type=_Problem)
     except msgspec.MsgspecError:

@@ -13,6 +13,7 @@ from croncord.protocol.join import OwnKey
 from croncord.protocol.ports import Vault
 from croncord.protocol.worker import KEY_BYTES, KeyClaim, Revoked, revocation_of
 from croncord.service.state_client import error_of
+from croncord.state.cluster.awaited import BY_RESTORE
 from croncord.state.cluster.workers import (
     ConfirmWorkerKey,
     IssueWorkerKey,
@@ -86,10 +87,16 @@ class WorkerKeys:
             key = self.decrypt(claim.name, usable)
             check(key.key)
             return key
-        for removed in self._replica.state.removed.values():
+        state = self._replica.state
+        for removed in state.removed.values():
             if claim.key in removed.revocations:
-                proof = removed.revocations[claim.key]
-                raise Revoked(claim.name, proof, may_rejoin=removed.has_deregistered)
+                successor = state.nodes.get(removed.name)
+                raise Revoked(
+                    claim.name,
+                    removed.revocations[claim.key],
+                    may_rejoin=removed.has_deregistered,
+                    is_awaited=removed.by == BY_RESTORE and (not successor or successor.joining),
+                )
         await self._report_if_retired(claim, check, address)
         raise InvalidKey(claim.name)
 

@@ -1,11 +1,14 @@
+import json
 import stat
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from croncord.config.node_identity import NodeIdentity, StoredIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir, place_of
 from croncord.errors import ConfigError
+from croncord.node.host.instance import DuplicateMark
+from croncord.node.shim import rundir
 
 AT = datetime(2026, 11, 24, tzinfo=UTC)
 
@@ -58,3 +61,30 @@ def test_the_disk_determines_the_identity_of_the_node(tmp_path):
     (tmp_path / "node.json").write_text("{")
     with pytest.raises(ConfigError, match=r"node\.json"):
         place_of(tmp_path)
+
+
+def with_autonomous_job(directory):
+    (directory / "autonomous.journal").write_text("jobs")
+    for name, is_local in (("own.1", True), ("assigned.1", False)):
+        (directory / "runs" / name).mkdir(parents=True)
+        (directory / "runs" / name / rundir.ORDER).write_text(json.dumps({"is_local": is_local}))
+    (directory / "runs" / "ended" / "older.1").mkdir(parents=True)
+    return DataDir(directory)
+
+
+def test_a_removed_node_keeps_its_autonomous_runs_through_two_joins(tmp_path):
+    node_dir = with_autonomous_job(tmp_path)
+    node_dir.leave(name="w1", at=AT)
+    replaced = node_dir.move_aside(AT)
+    node_dir.move_aside(AT + timedelta(seconds=1))
+    assert (tmp_path / "autonomous.journal").read_text() == "jobs"
+    assert {it.name for it in tmp_path.glob("runs/**/*.1")} == {"own.1", "older.1"}
+    assert [it.name for it in replaced.glob("runs/*")] == ["assigned.1"]
+    assert DuplicateMark(tmp_path).is_set, "nothing starts until a cluster has accepted the node"
+
+
+def test_a_refused_copy_of_a_node_joins_without_its_journal(tmp_path):
+    node_dir = with_autonomous_job(tmp_path)
+    DuplicateMark(tmp_path).update(is_refused=True)
+    node_dir.move_aside(AT)
+    assert not [*tmp_path.glob("autonomous.*")]

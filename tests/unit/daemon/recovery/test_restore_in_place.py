@@ -40,7 +40,7 @@ class Member:
     def __init__(self, path, backup, capsys):
         self.path, self.data, self._backup, self._capsys = path, path / "data", backup, capsys
         self.files = DataDir(self.data)
-        for name in ("raft/journal/data", "logs/index", "runs/1/order", "job-home/count", "mine"):
+        for name in ("raft/journal/data", "logs/index", "runs/a.1/order", "job-home/count", "mine"):
             (self.data / name).parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             (self.data / name).write_text("old")
         self.use_secret(SECRET)
@@ -100,9 +100,10 @@ def test_the_node_keeps_its_name_secret_and_ca_and_the_users_files(member, backu
     assert result["replaced_dir"] == str(replaced)
     assert result["leftovers"] == [str(replaced), str(backup)]
     staying = {"job-home", "job-home/count", "mine", "lock"}
-    assert contents(replaced) == {name: it for name, it in before.items() if name not in staying}
+    moved = {name: it for name, it in before.items() if name not in staying}
+    assert contents(replaced) | {"runs": moved["runs"]} == moved
     assert staying <= contents(member.data).keys()
-    assert not {"runs", "cluster.json", "restoring"} & contents(member.data).keys()
+    assert not {"runs/a.1", "cluster.json", "restoring"} & contents(member.data).keys()
     assert installed(member.path)[0].members.keys() == {"n2"}
     assert (member.files.secret(), member.password()) == (SECRET.encode(), "hunter22")
     ca = SecretVault(SECRET.encode()).open(CA_SECRET_NAME, encrypted_ca(member.files))
