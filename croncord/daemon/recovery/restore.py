@@ -59,8 +59,9 @@ from croncord.raft.installing import install
 from croncord.schedule import check_schedule, zone_info, zone_names
 from croncord.scheduler.zone_keeper import prepare_restore
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.cluster.awaited import BY_RESTORE
 from croncord.state.cluster.former_nodes import adopted_count
-from croncord.state.restoring import BY, RestoreParameters, Restoring
+from croncord.state.restoring import RestoreParameters, Restoring
 from croncord.state.secrets import put_sealed
 from croncord.state.state import ClusterState
 from croncord.storage.private_file import write_private
@@ -334,7 +335,7 @@ async def _make(
         entry = AuditEntry(
             index=header.index + 1,
             at=now,
-            by=BY,
+            by=BY_RESTORE,
             address="",
             action="cluster.restore",
             subject="cluster",
