@@ -55,10 +55,12 @@ class QuietBody(Value, frozen=True, kw_only=True):
         return self.for_seconds is not None or bool(self.until)
 
 
-STOP_THE_HOST = (
+_STOP_IT: Final = (
     "Make sure that the host or its CronCord service is stopped. A node that is only cut off keeps "
-    "starting its autonomous jobs. At its return, it kills those runs and does not record them."
+    "starting its autonomous jobs."
 )
+STOP_THE_HOST = f"{_STOP_IT} At its return, it kills those runs and does not record them."
+STOP_THE_REMOVED_HOST = f"{_STOP_IT} Those runs are recorded only if it joins again under its name."
 INDEFINITELY: Final = QuietBody()
 QUIET_FIELD: Final = re.compile(
     rb'(?<![\w-])(note|(?i:untill?|for([_-]?(sec|min|hour|day)[a-z]*)?))("\s*:|=)'

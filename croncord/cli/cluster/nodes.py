@@ -23,7 +23,7 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.client.http import Transport
 from croncord.errors import CronCordError, NotFound
-from croncord.operations import STOP_THE_HOST, ReadInput
+from croncord.operations import STOP_THE_REMOVED_HOST, ReadInput
 from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import (
     GET_NODE,
@@ -319,7 +319,7 @@ async def _remove(client: Transport, removal: NodeRemoval) -> None:
     listed = (await client.call(LIST_NODES, NodesQuery())).value
     nodes: list[NodeView | AwaitedNode] = [*listed.items, *listed.awaited]
     if any(it.autonomous_jobs for it in nodes if it.name == removal.name):
-        note(f"warning: {STOP_THE_HOST}")
+        note(f"warning: {STOP_THE_REMOVED_HOST}")
     await client.call(REMOVE_NODE, removal)
     if adopted := sum(it.adopted_entries for it in nodes if it.name == removal.name):
         note(

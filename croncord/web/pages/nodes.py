@@ -11,7 +11,7 @@ from multidict import MultiDict
 
 from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
-from croncord.operations import STOP_THE_HOST, Input, ReadInput
+from croncord.operations import STOP_THE_REMOVED_HOST, Input, ReadInput
 from croncord.operations.cluster import ClusterView
 from croncord.operations.health_checks import (
     CLOCK_LIMIT_MS,
@@ -125,7 +125,7 @@ class NodePages:
             "groupings": groupings,
             "total": len(found),
             "runs": sum(node.running_runs for node in found),
-            "stop_the_host": STOP_THE_HOST,
+            "stop_the_host": STOP_THE_REMOVED_HOST,
             "adopted": sum(node.adopted_entries for node in found),
             "wanted": wanted,
             "filtered": any(wanted),

@@ -13,7 +13,7 @@ from croncord.domain.runs.record import tick_run_id
 from croncord.features.notifications.problems.findings import _cause
 from croncord.features.sources.commit_reader import _commit_job
 from croncord.jobfiles.tree import read_tree
-from croncord.operations import STOP_THE_HOST, ReadInput
+from croncord.operations import STOP_THE_HOST, STOP_THE_REMOVED_HOST, ReadInput
 from croncord.service import Caller
 from croncord.service.autonomous import nodes
 from croncord.service.cluster.job_checks import JobChecksService
@@ -357,7 +357,7 @@ def test_the_warning_comes_before_a_node_is_removed(croncord, node, dump, monkey
         "croncord.cli.cluster.nodes.note", lambda it: notes.append((it, "n2" in node.state.nodes))
     )
     croncord("node", "remove", "n2", "--force")
-    assert notes[0] == (f"warning: {STOP_THE_HOST}", True)
+    assert notes[0] == (f"warning: {STOP_THE_REMOVED_HOST}", True)
 
 
 @pytest.mark.full
