@@ -181,3 +181,8 @@ def test_member_that_waits_for_its_raft_data_runs_its_own_jobs(member):
         node.start()
     wait_for(member.is_ready)
     often.check(alone + often.more())
+
+    member.kill()
+    shutil.rmtree(member.data_dir / "raft")
+    start_ready(member)  # the others are up, so it does not wait
+    often.check(often.more())

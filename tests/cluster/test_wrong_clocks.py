@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from tests.cluster.test_discovery import worker_of
 from tests.support.nodes.fake_clocks import ClockFleet, SleepyMachine, needs_faketime
 from tests.support.nodes.fleet import Fleet, wait_for
 from tests.support.nodes.tuned_nodes import tuned
@@ -152,3 +153,29 @@ def test_a_machine_that_slept_catches_up_at_once(tmp_path):
         }
     assert states == {"skip": ["missed"] * 3, "run_once": ["succeeded", "missed", "missed"]}
     assert "clock" not in node.log.read_text()
+
+
+@needs_faketime
+@pytest.mark.full
+def test_a_worker_whose_clock_jumps_ahead_shows_what_it_starts_and_catches_up_on_nothing(tmp_path):
+    with ClockFleet(tmp_path, 1) as fleet:
+        (member,) = fleet.nodes
+        worker, clock = worker_of(member, "w1"), tmp_path / "w1.clock"
+        clock.write_text("+0\n")
+        fleet.start(worker)
+        due = datetime.now(UTC) + HOUR / 2
+        for name, schedule in (("daily", f"{due:%M %H} * * *"), ("often", "*/5 * * * * *")):
+            job = {"name": name, "schedule": schedule, "timezone": "UTC", "autonomous": True}
+            job |= {"script": f"touch {tmp_path}/{name}; exit 1", "target": {"nodes": ["w1"]}}
+            member.post("/api/v1/jobs", job)
+        wait_for((tmp_path / "often").exists, what="the first run")
+
+        (aside := tmp_path / "ahead").write_text("+1h\n")
+        aside.replace(clock)
+
+        def early_failures():
+            early = (it for it in rows_of(member, "often") if nominal(it) > due)
+            return sum(it["state"] == "failed" for it in early)
+
+        wait_for(lambda: early_failures() >= 2, what="the records of the early runs")
+        assert (rows_of(member, "daily"), (tmp_path / "daily").exists()) == ([], False)

@@ -28,6 +28,7 @@ log = logging.getLogger(__name__)
 
 FIRST_CONTACT_SECONDS: Final = 5.0
 """A starting daemon tries the cluster for this long, because a job may have been recalled."""
+_FAR_AHEAD: Final = timedelta(hours=REPEATED_HOURS)
 _LEFTOVER_SECONDS: Final = 20.0
 """Unrecorded attempts are kept this long, because the leader may still assign their times."""
 
@@ -363,7 +364,7 @@ class LocalJobs:
     async def _move_early_runs(self) -> None:
         """Let the cluster record the runs that a clock started hours or years too early."""
         host_now, leader_now = to_milliseconds(self._clock.now()), self._leader_now()
-        limit = leader_now + timedelta(hours=REPEATED_HOURS)
+        limit = leader_now + _FAR_AHEAD
         owners = self._replica.state.delegations.of_node(self._name)
         for local in [it for it in self._journal.jobs.values() if it.entries]:
             owner = owners.get(local.id)
@@ -374,7 +375,7 @@ class LocalJobs:
                 key = local.key_of(entry)
                 # Just after a correction, `leader_now` is still off by the clock's former error.
                 is_clock_ahead = entry.time <= host_now
-                is_far = is_clock_ahead or entry.time - host_now > limit - leader_now
+                is_far = is_clock_ahead or entry.time > host_now + _FAR_AHEAD
                 if is_far and _has_no_record(owner, entry) and key not in self.scripts():
                     now = to_milliseconds(leader_now) if is_clock_ahead else host_now
                     moved = terms.move_to_now(self._journal, local, entry, now)
