@@ -5,6 +5,8 @@ The tests build on each other and run in the order in which they stand here.
 
 import json
 import os
+import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -28,6 +30,9 @@ OTHER_CLUSTER = """
     croncord job create other --command 'printf "$DB" | wc -c' --secret DB
     croncord cluster backup other.backup; kill $!
 """
+RECORDER = """croncord job create record-NODE --node NODE --autonomous --schedule '*/10 * * * * *' \
+    --tag team-a --command 'echo $CRONCORD_NOMINAL_TIME >>/tmp/started; exit 3'"""
+WAIT_FOR_GO = "until test -e /run/go; do sleep 1; done"
 
 
 @pytest.fixture(scope="module")
@@ -80,6 +85,17 @@ def leftovers(shell):
     ).stdout.split()
 
 
+def started_times(shell):
+    return shell("cat /tmp/started || true").stdout.split()
+
+
+def assert_starts_again_and_nothing_twice(shell):
+    before = len(started_times(shell))
+    wait_for(lambda: started_times(shell)[before:], 90, f"a run on {shell.name}")
+    times = started_times(shell)
+    assert len(times) == len(set(times)), shell.name
+
+
 def test_a_second_run_and_a_previewed_restore_change_nothing(shells, play, backups):
     assert play("site.yml").changed == 0
     play("backup.yml", "--check", croncord_restore=backups["own"])
@@ -107,11 +123,15 @@ def test_a_restored_node_that_does_not_start_brings_the_old_cluster_back(shells,
     only_with_old_data = f"[Service]\nExecStartPre=test -e {DATA}/cluster.json\nRestart=no\n"
     first.put(drop_in, only_with_old_data.encode())
     first("systemctl daemon-reload")
+    first(RECORDER.replace("NODE", first.name))
+    wait_for(lambda: started_times(first), 60, "the autonomous job")
     recap = play("backup.yml", croncord_restore=backups["own"], fails=True)
     first(f"rm {drop_in}; systemctl daemon-reload")
     assert "started again with their old data" in recap.output
     wait_for_tick(shells)
     wait_for(lambda: set(first.node_states().values()) == {"up"}, 60, "all nodes")
+    assert_starts_again_and_nothing_twice(first)
+    first(f"croncord job delete record-{first.name} --yes --kill; rm /tmp/started")
     assert jobs(first) == ["later", "tick"]
     assert [path for shell in shells for path in leftovers(shell)] == []
 
@@ -132,6 +152,56 @@ def test_a_restore_onto_mount_points_names_what_it_leaves(lab, shells, play, bac
         assert old_data in recap.output
     wait_for_tick(shells)
     assert_none_ran_twice(shells)
+
+
+def test_a_restore_keeps_the_worker_running_and_the_results_of_every_host(shells, play, tmp_path):
+    first, worker = shells[0], shells[3]
+    for shell in shells:
+        first(RECORDER.replace("NODE", shell.name))
+    wait_for(lambda: all(map(started_times, shells)), 60, "the autonomous jobs")
+    play("backup.yml", croncord_backup_dir=str(tmp_path))
+    (backup,) = tmp_path.iterdir()
+    for member in shells[:3]:
+        member("systemctl stop croncord")
+    before = started_times(worker)
+    during_outage = wait_for(lambda: started_times(worker)[len(before) + 1 :], 60, "a run")[0]
+    # Holds the playbook after it has stopped the nodes, and before any host joins.
+    hold = "/etc/systemd/system/croncord.service.d/hold.conf"
+    first.put(hold, f"[Service]\nExecStartPre=sh -c '{WAIT_FOR_GO}'\n".encode())
+    first("systemctl daemon-reload")
+
+    with ThreadPoolExecutor() as pool:
+        restore = pool.submit(play, "backup.yml", croncord_restore=str(backup))
+        state = "systemctl show croncord --value -p SubState"
+        wait_for(lambda: "start-pre" in first(state).stdout, 300, "the restored member")
+        worker_state = worker(state).stdout.strip()
+        first(f"touch /run/go; rm {hold}; systemctl daemon-reload")
+        restore.result()
+
+    assert worker_state == "running"
+
+    def reported():
+        runs = first.json("run list --job record-node4 --limit 500")
+        return [it for it in runs if it["exit_code"] == 3 and during_outage in json.dumps(it)]
+
+    assert [it["state"] for it in wait_for(reported, 90, "the worker's result")] == ["failed"]
+    for shell in shells:
+        assert_starts_again_and_nothing_twice(shell)
+
+
+def test_a_removed_worker_rejoins_with_the_printed_commands(shells, play):
+    first, worker = shells[0], shells[3]
+    first("croncord node remove node4 --force")
+    wait_for(lambda: worker(f"ls {DATA}").stdout.count("removed.json"), 90, "the worker to stop")
+    (command,) = re.findall(r"`(croncord cluster join-token .*?)`", play("site.yml").output)
+
+    worker(f"{first(command).stdout.strip()} --replace-data")
+
+    play("site.yml")
+    assert [it["role"] for it in first.json("node list")][3:] == ["worker"]
+    assert_starts_again_and_nothing_twice(worker)
+    for shell in shells:
+        first(f"croncord job delete record-{shell.name} --yes --kill")
 
 
 def test_an_automatic_backup_brings_back_members_without_raft_data(lab, shells, play, tmp_path):

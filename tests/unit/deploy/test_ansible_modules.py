@@ -109,7 +109,7 @@ def test_labels_that_are_not_in_the_inventory_are_reported():
 
 def test_the_role_moves_the_same_files_as_the_product():
     assert {*FILES.RUN_FILES} == {"runs", *AUTONOMOUS_FILES}
-    assert {*FILES.NODE_FILES} == {*REPLACED_FILES} - {*FILES.RUN_FILES}
+    assert {*FILES.NODE_FILES} == {*REPLACED_FILES}
 
 
 def test_undoing_a_restore_keeps_the_journal_and_the_results_of_autonomous_jobs(tmp_path):
