@@ -66,7 +66,8 @@ AREAS = {
         jobs versions open_runs recent results lost unclosed run_summaries keys request_digests
         flows unmerged_ends held_steps run_groups group_handovers backlog missed_times
         backfill_results date_results result_dates used_files external_runs counted_triggers
-        delegations reclaimed late_reports failures acknowledgments given_up
+        delegations delegations_of_removed_nodes reclaimed late_reports failures acknowledgments
+        given_up
     """,
     # A command that can change runs can also change these.
     "alerts": """
