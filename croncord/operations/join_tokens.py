@@ -97,6 +97,8 @@ class ReplacedNodeView(View, frozen=True, kw_only=True):
             text += f" It returns as {after}."
         if not self.service_user:
             text += " If that was root, add --run-as root to `croncord join`."
+        if not (self.service_user or token.only_for or token.labels):  # all are recorded together
+            text += " If it had a reservation or assigned labels, pass --only-for or --label here."
         return text
 
 

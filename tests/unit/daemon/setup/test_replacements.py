@@ -171,6 +171,7 @@ async def test_a_new_host_is_warned_if_the_former_user_is_unknown(site):
     await site.lose("w1", user="")
     token = await site.token(name="w1", keeps_role=True)
     assert "add --run-as root" in token.replaces.summary(token)
+    assert "pass --only-for or --label" in token.replaces.summary(token)
     assert "ran as an unknown user" in (await site.join(token, *options_of(token))).err
     token = await site.token(name="w1", keeps_role=True)
     assert "unknown user" not in (await site.join(token, *options_of(token))).err
