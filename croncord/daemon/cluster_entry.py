@@ -348,7 +348,9 @@ class MembershipWatch:
         status, state = self._replica.status(), self._replica.state
         if status.is_expelled:
             self._has_left = True
-            self._standing.leave(name=self._name, at=self._clock.now(), pod_uid=self._pod_uid)
+            self._standing.leave(
+                name=self._name, at=self._clock.now(), pod_uid=self._pod_uid, disk=status.disk
+            )
             self._on_removed()
             return
         if (leader := status.superseded_by) is not None and _is_unused(state):

@@ -661,7 +661,11 @@ class Daemon(BackgroundTasks):
         name, is_worker = self._settings.name, self._node_dir.is_worker_dir
         if is_worker:
             self._node_dir.delete_delegations()  # a write may have brought the file back
-        self._say(f"{name} is now a worker" if is_worker else removal_message(name))
+            self._say(f"{name} is now a worker")
+        elif self._node_dir.needs_restart:
+            self._say(f"{name} was removed from the cluster, and has deleted its credentials.")
+        else:
+            self._say(removal_message(name))
         self._end(0 if is_worker else NodeRemoved.exit_code)
 
     def _fail(self, error: CronCordError) -> None:

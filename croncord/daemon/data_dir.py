@@ -93,6 +93,11 @@ class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
     cluster_id: str
     at: Instant
     pod_uid: str = ""
+    disk: str = ""
+    """Of a member with autonomous jobs, until the cluster at `urls` says that they must stop."""
+    urls: tuple[str, ...] = ()
+    is_awaited: bool = False
+    """Whether the cluster has said that they may continue, as after `cluster recover`."""
 
 
 def removal_message(name: str) -> str:
@@ -172,6 +177,9 @@ class DataDir:
             return None
         except msgspec.MsgspecError as error:
             raise ConfigError(f"{self._removed_file}: {error}") from None
+
+    def store_removal(self, note: RemovalNote) -> None:
+        write_private(self._removed_file, msgspec.json.encode(note))
 
     def secret(self) -> bytes | None:
         """Return the stored cluster secret, if any."""
@@ -335,8 +343,9 @@ class DataDir:
 
     @property
     def needs_restart(self) -> bool:
-        """Whether a member that is stopping continues as a worker, or rejoins its cluster."""
-        return self.is_worker_dir or self.record().replaces_history
+        """Whether a member that is stopping continues as a worker, rejoins, or may keep its jobs."""
+        may_keep_jobs = (note := self.removal()) is not None and bool(note.disk)
+        return self.is_worker_dir or self.record().replaces_history or may_keep_jobs
 
     def delete_delegations(self) -> None:
         for name in AUTONOMOUS_FILES:
@@ -395,7 +404,7 @@ class DataDir:
                 (self._data_dir / name).rename(target / name)
         return target
 
-    def leave(self, *, name: str, at: datetime, pod_uid: str = "") -> None:
+    def leave(self, *, name: str, at: datetime, pod_uid: str = "", disk: str = "") -> None:
         """Record the node's removal and delete its credentials, or record its change to a worker."""
         record = self.record()
         if record.disk and record.role != "worker":
@@ -403,7 +412,9 @@ class DataDir:
             self.store_cluster_record(msgspec.structs.replace(record, role="worker"))
             return
         note = RemovalNote(name=name, cluster_id=record.cluster_id, at=at, pod_uid=pod_uid)
-        write_private(self._removed_file, msgspec.json.encode(note))
+        if not pod_uid and (self._data_dir / AUTONOMOUS_STORE).exists():
+            note = msgspec.structs.replace(note, disk=disk, urls=record.urls)
+        self.store_removal(note)
         for path in (self.secret_file, self._key_file, self.authority_file, self._record_file):
             with contextlib.suppress(FileNotFoundError):
                 path.unlink()

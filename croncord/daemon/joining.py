@@ -128,6 +128,7 @@ def _unverified_session(seconds: float) -> aiohttp.ClientSession:
 
 class _ClusterId(msgspec.Struct):
     cluster_id: str
+    jobs: list[str] | None = None
 
 
 async def _read(response: aiohttp.ClientResponse) -> bytes:
@@ -163,6 +164,25 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
         hint="Use the URL that `croncord cluster join-token` printed. Check that the member is running, "
         "and that firewalls allow its port.",
     )
+
+
+async def ask_for_jobs_left(urls: Sequence[str], disk: str) -> list[str] | None:
+    """Return the jobs that a removed member may still start, or None if no node knows.
+
+    The answer is not authenticated. It can only stop the jobs, or leave them as a partition would.
+    """
+    async with _unverified_session(PROBE_SECONDS) as session:
+        for url in urls:
+            try:
+                question = (URL(url) / PATH).with_query(disk=disk)
+                async with session.get(question, allow_redirects=False) as response:
+                    jobs = msgspec.json.decode(await _read(response), type=_ClusterId).jobs
+            except (aiohttp.ClientError, OSError, ValueError, msgspec.MsgspecError) as error:
+                log.debug("%s %s", url, _describe_error(error))
+                continue
+            if jobs is not None:
+                return jobs
+    return None
 
 
 async def is_cluster_ready(urls: Sequence[str], cluster_id: str) -> bool:

@@ -152,12 +152,12 @@ def _run_node(args: argparse.Namespace) -> int:
     node_dir = DataDir(settings.data_dir)
     environment = dict(os.environ)
     try:
-        was_worker = _starts_as_worker(settings, node_dir)
+        was_member = not (_starts_as_worker(settings, node_dir) or node_dir.removal())
         run = _entry_point(settings, node_dir, args)
         gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, echo=print_flushed, reread=partial(read_settings, args)))
-        if node_dir.needs_restart and not was_worker:
+        if was_member and node_dir.needs_restart:
             reexec_process(environment)  # in its new role
     except CronCordError as error:
         status = _report_fatal(error)

@@ -46,6 +46,7 @@ from croncord.protocol.shrink import ShrinkRequest, ShrinkStatus
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
+from croncord.state.delegations.returning import jobs_left_with
 from croncord.tls.node_certificate import names_in
 from croncord.web.api.body import read_bytes
 from croncord.web.app_keys import SERVICES, has_disconnected
@@ -65,7 +66,11 @@ def cluster_id_route() -> web.RouteDef:
 
 
 async def _cluster_id(request: web.Request) -> web.Response:
-    return web.json_response({"cluster_id": request.app[SERVICES].replica.state.cluster_id})
+    state = request.app[SERVICES].replica.state
+    answer: dict[str, object] = {"cluster_id": state.cluster_id}
+    if disk := request.query.get("disk"):  # a removed member, which has no credentials
+        answer["jobs"] = jobs_left_with(state, disk)
+    return web.json_response(answer)
 
 
 async def _join(request: web.Request) -> web.Response:

@@ -42,6 +42,15 @@ def chat():
         yield sink
 
 
+def add_member(first, name):
+    node = UserNode(first.fleet, name)
+    node.join(first, "croncord cluster join-token --role voter")
+    node.token = first.token
+    start_ready(node)
+    wait_for(lambda: first.get(f"/api/v1/nodes/{name}")["role"] in ("leader", "follower"))
+    return node
+
+
 def start_worker(member, node):
     node.start()
     wait_for(lambda: member.call("GET", "/api/v1/nodes/w1").json().get("state") == "up")
@@ -166,11 +175,7 @@ def test_removed_worker_joins_again_and_repeats_no_time(member, worker):
 
 
 def test_member_that_waits_for_its_raft_data_runs_its_own_jobs(member):
-    others = [UserNode(member.fleet, name) for name in ("n2", "n3")]
-    for node in others:
-        node.join(member)
-        node.token = member.token
-        start_ready(node)
+    others = [add_member(member, name) for name in ("n2", "n3")]
     often = Job(others[0], member)
     for node in (member, *others):
         assert node.stop() == 0
@@ -186,3 +191,43 @@ def test_member_that_waits_for_its_raft_data_runs_its_own_jobs(member):
     shutil.rmtree(member.data_dir / "raft")
     start_ready(member)  # the others are up, so it does not wait
     often.check(often.more())
+
+
+@pytest.mark.parametrize("ending", ["join", "remove", "move"])
+def test_member_that_a_recovery_has_abandoned_runs_on(member, ending):
+    other = add_member(member, "n2")
+    often = Job(member, other)
+    assert member.stop() == 0
+    other.signal(signal.SIGSTOP)
+    run_command(f"croncord cluster recover --yes --config {member.config}")
+    start_ready(member)
+    other.signal(signal.SIGCONT)
+    wait_for(lambda: "the cluster was recovered without it" in other.log.read_text())
+    assert not (other.data_dir / "cluster.secret").exists()
+    alone = often.more(3)
+
+    assert (other.stop(), member.stop()) == (0, 0)
+    other.start()
+    alone += often.more(3)
+    start_ready(member)
+    assert not member.get("/api/v1/runs?job=n2&state=missed")["items"]
+
+    if ending == "join":
+        join_again(member, other)
+        start_ready(other)
+        often.check(alone + often.more())
+        return
+    words = {"remove": ("node", "remove", "n2"), "move": ("job", "edit", "n2", "--node", "n1")}
+    cli(member, *words[ending])
+    assert other.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
+    assert member.stop() == 0
+    other.start()
+    assert other.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
+
+
+def test_removed_member_stops_its_jobs(member):
+    other = add_member(member, "n2")
+    Job(member, other)
+    cli(member, "node", "remove", "n2", "--force")
+    assert other.process.wait(HANG_SECONDS) == NodeRemoved.exit_code
+    assert "running only autonomous jobs" not in other.log.read_text()

@@ -1,4 +1,4 @@
-"""Runs a member's autonomous jobs while its address, certificate, disk or Raft data delay its start."""
+"""Runs only a member's autonomous jobs, while it cannot start or a recovery has abandoned it."""
 
 import asyncio
 import logging
@@ -8,12 +8,16 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from croncord.clock import SystemClock
+from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.settings import Settings
 from croncord.daemon.container import shutdown
 from croncord.daemon.container.probes import Probes
-from croncord.daemon.data_dir import DataDir, cluster_secret
+from croncord.daemon.data_dir import DataDir, RemovalNote, cluster_secret, new_cluster_secret
 from croncord.daemon.disk_space import DiskSpace
+from croncord.daemon.joining import ask_for_jobs_left
 from croncord.daemon.recovery.advice import Advice
 from croncord.daemon.recovery.damage import check_essential_files, wait_for_intact_members
 from croncord.daemon.renewal import load_tls, node_tls
@@ -22,6 +26,8 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.daemon.worker import DRAIN_SECONDS
 from croncord.errors import ConfigError
 from croncord.features.discovery.host_process import why_left_to_host
+from croncord.node.autonomous.journal import Journal
+from croncord.node.autonomous.store import FileStore
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import DuplicateMark, instance_id
 from croncord.node.pace import in_own_thread
@@ -40,6 +46,12 @@ CHECK_SECONDS: Final = 2.0
 async def run_until_startable(settings: Settings, advice: Advice, liveness: Watchdog) -> bool:
     """Return False if the node was stopped meanwhile. Raises ConfigError."""
     node_dir, clock = DataDir(settings.data_dir), SystemClock()
+    if (
+        (note := node_dir.removal())
+        and note.disk
+        and not await _run_while_awaited(settings, note, liveness)
+    ):
+        return False
     node_dir.check_not_removed()
     if (secret := cluster_secret(settings, node_dir)) is None:
         return True
@@ -69,6 +81,37 @@ async def run_until_startable(settings: Settings, advice: Advice, liveness: Watc
         check_essential_files(settings, advice)
     liveness.serving(lambda: f"running only autonomous jobs: {problem}")
     return await _run_jobs(settings, vault, liveness, until=until_startable)
+
+
+async def _run_while_awaited(settings: Settings, note: RemovalNote, liveness: Watchdog) -> bool:
+    """Run until a user has removed or replaced the node, or taken one of its jobs back."""
+    node_dir, clock = DataDir(settings.data_dir), SystemClock()
+    with closing(FileStore(settings.data_dir / AUTONOMOUS_STORE)) as store:
+        journal = Journal(store)
+        journal.load()
+    own = {it.id for it in journal.jobs.values() if not it.terms.is_recalled}
+
+    async def may_continue(*, if_unknown: bool) -> bool:
+        left = await ask_for_jobs_left(note.urls, note.disk)
+        return if_unknown if left is None else bool(own) and own.issubset(left)
+
+    async def until_dismissed() -> None:
+        while await may_continue(if_unknown=True):  # it has no connection
+            await clock.sleep(CHECK_SECONDS)
+
+    if await may_continue(if_unknown=note.is_awaited):
+        node_dir.store_removal(replace(note, is_awaited=True))
+        status = (
+            "running only autonomous jobs until this node joins again: the cluster was recovered "
+            f"without it; run `croncord cluster join-token --name {note.name}` on a member"
+        )
+        log.warning("%s", status)
+        liveness.serving(lambda: status)
+        vault = SecretVault(new_cluster_secret())  # autonomous jobs have no secrets
+        if not await _run_jobs(settings, vault, liveness, until=until_dismissed):
+            return False
+    node_dir.store_removal(replace(note, disk="", is_awaited=False))
+    return True
 
 
 async def _run_jobs(

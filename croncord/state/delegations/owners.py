@@ -18,6 +18,7 @@ from croncord.domain.runs.placement import named_nodes
 from croncord.domain.runs.record import Run
 from croncord.state.adoptions.table import ADOPTIONS, is_adopted_on
 from croncord.state.audit import job_audit
+from croncord.state.cluster.awaited import BY_RECOVER
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.delegations.expecting import RECLAIMED, expected_runs, lose, reclaimed_text
 from croncord.state.delegations.returning import (
@@ -173,11 +174,20 @@ def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Ru
 def _is_node_gone(state: ClusterState, owner: Delegation) -> bool:
     """Whether no node can report the delegation's times any more."""
     node = state.nodes.get(owner.node)
-    if node is None:
-        return not owner.outlasts_node  # after a restore, it may still be running
+    if node is None:  # after a restore or a recovery, it may still be running
+        return not (owner.outlasts_node or _outlasts_recovery(state, owner))
     if state.has(Rule.RETURNING_HOSTS):
         return False
     return _has_joined_again(owner, node) if owner.outlasts_node else node.disk != owner.disk
+
+
+def _outlasts_recovery(state: ClusterState, owner: Delegation) -> bool:
+    """Whether `cluster recover` has abandoned the node, and no user has moved the job since."""
+    removal, job = state.removed.get(owner.disk), state.jobs.get(owner.job_id)
+    if not (removal and removal.by == BY_RECOVER and job and state.has(Rule.RETURNING_HOSTS)):
+        return False
+    target = job.spec.target
+    return job.spec.autonomous and (target.every_node or owner.node in target.nodes)
 
 
 def _has_joined_again(owner: Delegation, node: Node) -> bool:

@@ -30,6 +30,16 @@ def given_to(node: Node, owner: Delegation, at: datetime) -> Delegation:
     )
 
 
+def jobs_left_with(state: ClusterState, disk: str) -> list[str] | None:
+    """Return the IDs of the jobs that a removed disk may still start; None if it is not removed."""
+    removal = state.removed.get(disk)
+    if removal is None:
+        return None
+    return sorted(
+        it.job_id for it in state.delegations.of_node(removal.name).values() if it.disk == disk
+    )
+
+
 def keep_for_return(state: ClusterState, ended: Iterable[Delegation], at: datetime) -> None:
     """Remember these for as long as the cluster remembers their disks and jobs."""
     table = OF_REMOVED_NODES.of(state)
