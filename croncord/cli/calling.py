@@ -98,6 +98,7 @@ def add_operation(
     *,
     example: str,
     state: str = "deleted",
+    if_stale: str = "",
 ) -> argparse.ArgumentParser:
     """Add a command that calls one operation and prints its output.
 
@@ -105,6 +106,7 @@ def add_operation(
     An option that you add to the returned parser sets the field of the input or its body with the
     same name. `show` may be a message with input fields in braces. For a list, `--json` prints the
     items, and all pages are fetched. Without a response, it prints the arguments and `state`.
+    `if_stale` is a warning for a response that no quorum has confirmed.
     """
     types = field_types(operation.input)
     output: Any = operation.output
@@ -130,6 +132,8 @@ def add_operation(
             echo(show.format_map({name: cell(value) for name, value in fields.items()}))
         else:
             show(reply.value)
+        if if_stale and client.stale is not None:
+            note(f"warning: {if_stale}")
 
     verb = add_verb(verbs, name, connected(call), about, example=example)
     for parameter in operation.path_parameters:

@@ -41,6 +41,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         _print_problems,
         "list the open problems, such as failures, late jobs and down nodes",
         example="croncord problem list\ncroncord problem list --kind late --json",
+        if_stale="without a quorum, this list lacks all newer problems, "
+        "including the lost quorum and nodes that are down. To see those, run: croncord cluster status",
     )
     listing.add_argument("--kind", action="append", help="only this kind, such as late; repeatable")
     listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")

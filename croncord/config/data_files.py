@@ -3,6 +3,7 @@
 from typing import Final
 
 RESTORING: Final = "restoring"
+REMOVED: Final = "removed.json"
 BACKUPS: Final = "backups"
 BACKUPS_MARK: Final = ".croncord"
 """In a backup directory that the node created. Without it, `backups` may be the jobs' `~/backups`."""
@@ -23,7 +24,7 @@ REPLACED_PREFIX: Final = "replaced-"
 HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
 MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls")
 """Files and directories that only a member has."""
-SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
+SIGNS_OF_USE: Final = ("raft", "cluster.json", REMOVED, "cluster.secret")
 _OTHER_FILES: Final = (
     "agent.journal",
     "agent.new",

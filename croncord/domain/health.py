@@ -7,6 +7,8 @@ import msgspec
 
 NAMES_SHOWN = 3
 DROPPING_LOGS = "run logs are being dropped"
+BEFORE_HEALTH = "; cluster health: "
+"""In a member's process status, it precedes what is wrong in the whole cluster."""
 _WORK_CHECKS = frozenset({"ticks", "runs", "delay", "logs"})
 
 Verdict = Literal["ok", "warning", "bad"]

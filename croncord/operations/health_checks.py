@@ -17,7 +17,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.check_table import AWAITED, LASTING
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
-from croncord.operations.nodes import NodeView
+from croncord.operations.nodes import NodeView, return_command
 from croncord.protocol.capability_faults import FAULT_CHECKS, MOUNTS
 from croncord.text.format import plural
 
@@ -72,6 +72,12 @@ def voters_in(nodes: Sequence[NodeView]) -> list[NodeView]:
 def is_expected(node: NodeView) -> bool:
     """Return whether a node counts for health; an ephemeral worker counts only while it is up."""
     return node.state == "up" or not node.ephemeral_seconds
+
+
+def runs_without_quorum(nodes: Sequence[NodeView]) -> str:
+    """Say which runs start while the cluster has no quorum."""
+    has_autonomous_jobs = any(node.autonomous_jobs for node in nodes)
+    return "only autonomous jobs start" if has_autonomous_jobs else "no runs start"
 
 
 def spare_now(cluster: ClusterFacts) -> int:
@@ -235,7 +241,7 @@ def _quorum(cluster: ClusterFacts) -> HealthCheck:
         return _cut_off(cluster, elsewhere)
     voters = voters_in(cluster.nodes)
     unreachable = [node for node in voters if _is_unreachable(node)]
-    summary = "without a leader, no runs start and no changes are accepted"
+    summary = f"without a leader, {runs_without_quorum(cluster.nodes)} and no changes are accepted"
     majority = cluster.majority
     if len(voters) - len(unreachable) >= majority:
         advice = (
@@ -286,13 +292,16 @@ def _problem(node: NodeView) -> str:
 
 def _spare(cluster: ClusterFacts) -> HealthCheck:
     voters, spare = cluster.voters, cluster.survives
+    bring_back = (
+        f"Before you add nodes, bring back those that have not returned: {return_command('NAME')}"
+    )
     if voters == 1:
         advice = "Join two more nodes: croncord cluster join-token"
         return HealthCheck(
             "spare",
             "warning",
             "the cluster has only one voter (voting node): if it fails, the cluster stops",
-            advice,
+            bring_back if cluster.awaited_nodes else advice,
         )
     tolerate = f"{voters} voters tolerate {plural(spare, 'node failure')}"
     if (absent := _absent_voters(cluster)) > spare and not has_leader(cluster):
@@ -300,11 +309,9 @@ def _spare(cluster: ClusterFacts) -> HealthCheck:
         return HealthCheck("spare", "warning", summary, "Follow the advice of the quorum check.")
     if voters % 2 == 0:
         summary = f"{tolerate}; an even number of voters adds no fault tolerance"
+        advice = "Add or remove a node to get an odd number of voters (voting nodes)."
         return HealthCheck(
-            "spare",
-            "warning",
-            summary,
-            "Add or remove a node to get an odd number of voters (voting nodes).",
+            "spare", "warning", summary, bring_back if cluster.awaited_nodes else advice
         )
     if not spare_now(cluster):
         summary = (
@@ -324,6 +331,7 @@ def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[Result]:
             if can_remove:
                 advice += (
                     " If it runs, but the members have new addresses, restart it with --join and a member's URL."
+                    f" To replace its host or its disk: {return_command(name)}."
                     f" If the node is permanently gone: croncord node remove {shlex.quote(name)}"
                 )
             found.append(Result(HealthCheck("nodes", "bad", _problem(node), advice), [name]))

@@ -44,7 +44,13 @@ from croncord.operations.cluster import (
     LabelLimitsChange,
     LevelView,
 )
-from croncord.operations.health_checks import counted, has_leader, health_of, voters_in
+from croncord.operations.health_checks import (
+    counted,
+    has_leader,
+    health_of,
+    runs_without_quorum,
+    voters_in,
+)
 
 _NODES_MAX = 30
 
@@ -258,7 +264,7 @@ def describe_quorum(cluster: ClusterFacts) -> str:
     """Describe the number of voters, the quorum and the fault tolerance."""
     voters, majority = cluster.voters, cluster.majority
     if voters == 1:
-        return "The cluster has 1 voter. If it fails, no runs start."
+        return f"The cluster has 1 voter. If it fails, {runs_without_quorum(cluster.nodes)}."
     votes = f"The cluster has {voters} voters and needs {majority} for a quorum"
     spare = cluster.survives
     if not spare:

@@ -14,7 +14,7 @@ from croncord.client.http import Transport
 from croncord.client.waiting import OUTAGE_SECONDS
 from croncord.domain.health import named
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.operations.health_checks import voters_in
+from croncord.operations.health_checks import runs_without_quorum, voters_in
 from croncord.operations.nodes import (
     DRAIN_NODE,
     LIST_NODES,
@@ -147,13 +147,15 @@ def _warn_of_adopted_entries(nodes: Sequence[NodeView]) -> None:
 
 async def _warn_of_quorum_loss(client: Transport, names: set[str]) -> None:
     """Warn if the cluster would lose its quorum while all of these nodes are down."""
-    voters = voters_in((await client.call(LIST_NODES, NodesQuery())).value.items)
+    nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
+    voters = voters_in(nodes)
     here = sum(node.name in names for node in voters)
     left = sum(node.name not in names and node.state != "down" for node in voters)
     if here and left <= len(voters) // 2:
         note(
             f"These nodes include {here} of {fmt.plural(len(voters), 'voter')}. "
-            "If they are all down at once, the cluster loses its quorum and no runs start on any node."
+            "If they are all down at once, the cluster loses its quorum and "
+            f"{runs_without_quorum(nodes)} on any node."
         )
 
 

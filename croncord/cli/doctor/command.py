@@ -20,6 +20,7 @@ from croncord.cli.parser import Nouns, add_verb
 from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
+from croncord.config.data_files import REMOVED
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError, NotFound
@@ -28,12 +29,19 @@ from croncord.operations import Input, ReadInput
 from croncord.operations.check_table import LASTING
 from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
 from croncord.operations.health_checks import advice_while_listed, health_of
-from croncord.operations.nodes import NodeView
+from croncord.operations.nodes import NodeView, return_command
 from croncord.text.manual import check_link, installed_file
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
 Check = Callable[[Transport], Awaitable[list[HealthCheck]]]
+
+
+class _Removal(msgspec.Struct):
+    """The fields of the note that a removed node leaves in its data directory."""
+
+    name: str
+    pod_uid: str = ""
 
 
 def add_parser(nouns: Nouns[Any]) -> argparse.ArgumentParser:
@@ -161,6 +169,30 @@ def _with_local_failure(found: Sequence[HealthCheck], data_dir: Path) -> list[He
 
     The advice of the other checks is removed, because this is the root cause.
     """
+    removal = _removal_check(data_dir)
+    causes = [removal] if removal else _exit_checks(data_dir)
+    if not causes:
+        return []
+    return [*(msgspec.structs.replace(check, advice="") for check in found), *causes]
+
+
+def _removal_check(data_dir: Path) -> HealthCheck | None:
+    """Report a removed node, which cannot start until it has joined again."""
+    try:
+        removal = msgspec.json.decode((data_dir / REMOVED).read_bytes(), type=_Removal)
+    except (OSError, msgspec.MsgspecError):  # the node reports a damaged note when it starts
+        return None
+    if removal.pod_uid:  # a pod restarts, and then records its own advice
+        return None
+    message = f"the local node {removal.name} ({data_dir}) was removed from its cluster"
+    advice = (
+        f"To join it again, run `{return_command(removal.name)}` on a member, "
+        "and the command that it prints on this host."
+    )
+    return HealthCheck("own node", "bad", message, advice)
+
+
+def _exit_checks(data_dir: Path) -> list[HealthCheck]:
     causes = []
     if failure := last_failure(data_dir):
         at = f"{failure.at:%Y-%m-%d %H:%M:%S}"
@@ -170,9 +202,7 @@ def _with_local_failure(found: Sequence[HealthCheck], data_dir: Path) -> list[He
     service = own_service()
     if service and not (failure and failure.message in service.message):
         causes.append(service)
-    if not causes:
-        return []
-    return [*(msgspec.structs.replace(check, advice="") for check in found), *causes]
+    return causes
 
 
 def _stopped_node_checks(data_dir: Path) -> Iterator[HealthCheck]:

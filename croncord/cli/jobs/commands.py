@@ -243,7 +243,10 @@ def _summary(job: ops.JobAnswer, now: datetime) -> str:
     if job.running:
         return f"{name} has {fmt.plural(job.running, 'active run')}."
     if job.next_run:
-        return f"{name} runs next {fmt.relative(job.next_run, now)}."
+        when = fmt.relative(job.next_run, now)
+        if when.endswith(" ago"):  # for example, without a quorum
+            return f"{name} was due {when}, and the cluster has not recorded that run yet."
+        return f"{name} runs next {when}."
     if job.target.on_boot:
         return f"{name} runs when its host boots."
     then = f"runs after {fmt.upstream(job)}" if job.after else "has no upcoming scheduled run"

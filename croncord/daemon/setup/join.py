@@ -30,6 +30,7 @@ from croncord.daemon.setup.host import (
     add_setup_options,
     tls_kind,
 )
+from croncord.domain.health import BEFORE_HEALTH
 from croncord.domain.node_model import NodeRole
 from croncord.errors import ConfigError, Conflict, CronCordError, NodeRemoved, Unreachable
 from croncord.features.secrets.operations import LIST_SECRETS
@@ -334,7 +335,8 @@ def _report(host: HostSetup, status: str, answer: JoinAnswer | None) -> None:
     verb = "had already joined" if had_joined else "joined"
     lines = [f"{settings.name} {verb} cluster {record.cluster_id} as a {role}."]
     if status:
-        lines.append(f"Status: {status}")
+        # The cluster's health is not settled yet: it may still count this node as joining.
+        lines.append(f"Status: {status.partition(BEFORE_HEALTH)[0]}")
     result = {
         "name": settings.name,
         "cluster_id": record.cluster_id,

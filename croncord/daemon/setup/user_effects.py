@@ -56,7 +56,7 @@ def about_adopted_entries(previous: pwd.struct_passwd, user: pwd.struct_passwd |
         return ""
     return (
         f"warning: only root can run this host's adopted cron jobs and timers ({adopted}) as their "
-        "users. Run the node as root, or run `croncord discover release --local`."
+        "users. Run the node as root, or run `croncord discover release --local` on this host."
     )
 
 

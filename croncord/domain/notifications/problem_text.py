@@ -28,6 +28,8 @@ STILL_OPEN: Final = "; still open: it "
 """In the summary of an ended problem, it precedes the summary of another one of that job."""
 TIMED_OUT: Final = "timed out"
 _NO_RESULT: Final = "has no result: "
+_AWAITED: Final = "awaited_nodes"
+"""The key of the problem whose detail is the next step, and not a cause."""
 
 Timeouts = Mapping[str, int]
 """By job ID, the limit in seconds that its run has exceeded."""
@@ -114,7 +116,10 @@ def summary_headline(notification: Notification, timeouts: Timeouts) -> str:
     if notification.reason == OUTAGE:
         return f"the cluster was down or late, and {first.name} {words}"
     if first.status == "unstable":
-        return f"{first.name} is unstable: it {words}, soon after the same problem had ended"
+        is_unstable = (
+            "are unstable: they" if words.startswith(("are ", "have ")) else "is unstable: it"
+        )
+        return f"{first.name} {is_unstable} {words}, soon after the same problem had ended"
     ended, _, remaining = words.partition(STILL_OPEN)
     return f"{first.name} {remaining}; it {ended}" if remaining else f"{first.name} {words}"
 
@@ -207,6 +212,8 @@ def _advice(notification: Notification) -> Iterator[str]:
     kind, name = first.key.partition("/")[0], shlex.quote(first.name)
     if notification.reason == OUTAGE:
         yield CATCH_UP_ADVICE
+    if kind == _AWAITED and first.ended_at is None and is_summary(notification):
+        yield first.detail
     if kind == "auto_pause" and first.ended_at is None:
         yield f"To resume {first.name}, run: croncord job resume {name}"
     if kind == "channel" and first.ended_at is None:  # only admins may see its response
@@ -290,7 +297,7 @@ def _cause(problem: ProblemChange) -> str:
     """Omit a cause that only repeats the summary: a timeout without output, or a silent node."""
     if problem.detail == reason_words(Reason.TIMEOUT) or problem.summary.startswith(_NO_RESULT):
         return ""
-    return _one_line(problem.detail)
+    return "" if problem.key == _AWAITED else _one_line(problem.detail)
 
 
 def _one_line(text: str) -> str:

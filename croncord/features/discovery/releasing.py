@@ -39,7 +39,7 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
             item.notes.append(f"for cron to run it again, add this line to {entry.file}: {line}")
     elif host.inventory.read_only and item.view.state != "adopting":
         item.refuse(
-            f"{host.inventory.read_only}; or run `croncord discover release --local` as root on the host"
+            f"{host.inventory.read_only}; or run `croncord discover release --local` as root on {host.node}"
         )
     elif job is not None and after_end_delay(job.spec):
         item.refuse("the job now has an @after-end schedule; give it a fixed schedule first")

@@ -299,7 +299,7 @@ def _require_members(state: ClusterState, nodes: Iterable[str]) -> None:
         if adoption.node in missing:
             raise NotFound(
                 f"the node {adoption.node} is no longer in the cluster",
-                hint="Run `croncord discover release --local` as root on its host.",
+                hint=f"Run `croncord discover release --local` as root on the host of {adoption.node}.",
             )
 
 

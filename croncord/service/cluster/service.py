@@ -10,7 +10,7 @@ import msgspec
 
 from croncord import __version__
 from croncord.domain.divergence import superseded_check
-from croncord.domain.health import Health
+from croncord.domain.health import BEFORE_HEALTH, Health
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NoLeader, NotFound
 from croncord.operations import INDEFINITELY, Input, QuietBody, ReadInput
@@ -350,7 +350,7 @@ class ClusterService:
         )
         runs = len(state.runs_of_node(self._name))
         health = self.health()
-        more = "" if health.verdict == "ok" else f"; {health.title}: {health.detail}"
+        more = "" if health.verdict == "ok" else f"{BEFORE_HEALTH}{health.title}: {health.detail}"
         return f"{does}; {self._voters(status)}; active runs on this node: {runs}{more}"
 
     def _voters(self, status: ReplicaStatus) -> str:

@@ -19,6 +19,7 @@ from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import MISSING_ENTRIES, MISSING_ENTRY, Notification
 from croncord.domain.notifications.text import is_about_abandoned_entry
 from croncord.operations.check_table import AWAITED, LASTING, Lasting
+from croncord.operations.nodes import return_command
 from croncord.service.adoption_status import unsettled_adoptions
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
@@ -28,6 +29,7 @@ from croncord.service.problems.problem import NOT_DUE, Problem
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import Adoption
+from croncord.state.cluster.awaited import awaited_nodes
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_from_before_upgrade
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.sources.table import SOURCES
@@ -172,12 +174,17 @@ def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem
         applies = adoption.is_unconfirmed or (is_adopted and is_pinned and not job.spec.paused)
         summary = f"may have a disabled entry on {node}, which is no longer in the cluster"
         detail = "Join the node again, or release the entry there as root and delete the job."
-        options = "--local"
+        # With --job, the command releases nothing if it is run on another host.
+        advice = f"croncord discover release --local --job {job.id}  # as root on {node}"
+        if applies and node in awaited_nodes(state):
+            summary = f"may have a disabled entry on {node}, which has not returned"
+            detail = "Join the node again, on its old host or on a replacement."
+            advice = return_command(node)
     else:
         applies = is_adopted and node in state.nodes
         summary = f"was deleted, but its entry on {node} is still disabled, so nothing runs it"
         detail = "Restore the job, or release the entry. If you need neither, purge the job."
-        options = f"--job {shlex.quote(job.name)}"
+        advice = f"croncord discover release --job {shlex.quote(job.name)}"
     if not applies:
         return None
     return Problem(
@@ -186,7 +193,7 @@ def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem
         summary=summary,
         detail=detail,
         cause=summary,
-        advice=f"croncord discover release {options}",
+        advice=advice,
         path=_job_path(state, job.id),
         job_id=job.id,
         nodes=() if node in state.nodes else (node,),

@@ -55,7 +55,9 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
         alerting or failures,
         key=lambda it: (status(it.run).job == "failure", not it.silence, it.failed_at, it.run.id),
     )
-    command = "job why" if job.spec.heartbeat else "problem rerun"
+    # A node that has not reported may have done the work, or may still do it.
+    is_unreported = any(it.silence for it in failures)
+    command = "job why" if job.spec.heartbeat or is_unreported else "problem rerun"
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
         advice=f"croncord {command} {shlex.quote(job.name)}",

@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The nodes that a restore or `cluster recover` has dropped, and that are expected to join again."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Final
 
 from msgspec.structs import replace
@@ -35,6 +35,12 @@ def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
     upgraded_at = CHECKED_SINCE.of(state).get("")
     is_old = upgraded_at is not None and record.at < upgraded_at - _UPGRADE_WITHIN
     return not is_old or bool(state.delegations.of_node(record.name))
+
+
+def have_all_returned(state: ClusterState, since: datetime) -> bool:
+    """Whether every node that may have been awaited since then is in the cluster again."""
+    records = (it for it in state.removed.values() if it.at >= since or it.by in _NOT_BY_A_USER)
+    return all(it.name in state.nodes for it in records)
 
 
 def stop_awaiting(state: ClusterState, name: str, removal: Command) -> None:

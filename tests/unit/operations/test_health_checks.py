@@ -164,3 +164,8 @@ def test_overdue_runs_and_missing_logs_count_as_lost_work_and_a_node_that_is_dow
     health = health_from(facts)
     assert health.is_losing_work == is_losing
     assert health.verdict == "bad" or not is_losing
+
+
+def test_autonomous_jobs_start_without_a_leader():
+    told = cluster({}, SILENT | {"autonomous_jobs": 1}, SILENT, **NOBODY)
+    assert "without a leader, only autonomous jobs start and no changes" in said(told)[1]

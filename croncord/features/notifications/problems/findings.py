@@ -28,7 +28,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import state_words
 from croncord.features.notifications.problems.needed_nodes import NeededNodes, names_job
-from croncord.service.problems.kinds import KINDS, end_summary, nodes_problem
+from croncord.service.problems.kinds import AWAITED_KIND, KINDS, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import (
     JobMask,
@@ -39,6 +39,7 @@ from croncord.service.problems.masking import (
 from croncord.service.problems.problem import Problem
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import is_left_to_host
+from croncord.state.cluster.awaited import have_all_returned
 from croncord.state.failures.giving_up import was_given_up
 from croncord.state.notifications.alerts import result_notification
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
@@ -185,6 +186,8 @@ class Findings:
         kind, job = known.key.partition("/")[0], state.jobs.get(known.job_id)
         if kind == NODES:
             return _nodes_ending(state, known, row.causes[0].split("\n"))
+        if kind == AWAITED_KIND and have_all_returned(state, known.since):
+            return replace(known, summary="returned")
         if KINDS[kind].has_stages:  # its detail is the next step, and not a cause
             known = replace(known, detail="")
         if KINDS[kind].of_job is None:

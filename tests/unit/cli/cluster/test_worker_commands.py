@@ -336,4 +336,6 @@ def test_a_token_for_a_removed_worker_has_its_role_unless_another_is_given(
     _, out, err = croncord("cluster", "join-token", "--name", "w1", "--format", "join", *options)
     assert out.endswith(f"{option} --name w1 --replace-data\n")
     assert [it.role for it in node.state.join_tokens.values() if it.name] == [role]
-    assert err.endswith("Next, run the `croncord join` command above as root on the host of w1.\n")
+    assert err.endswith(
+        "Next, run the `croncord join` command above as root on the host of w1 or its replacement.\n"
+    )

@@ -6,6 +6,7 @@ import pytest
 
 from croncord.cli.own_service import own_service
 from croncord.config.last_failure import recording_failure
+from croncord.daemon.data_dir import DataDir
 from croncord.errors import ConfigError
 from tests.support.state.cluster_status import health_from
 
@@ -147,6 +148,22 @@ def test_a_node_of_this_machine_that_does_not_start_has_left_word_why(
         assert "Start the node on that host" not in out
         with recording_failure(tmp_path, lambda: AT):
             assert "cannot listen" not in croncord("doctor", "--url", url)[1]
+
+
+def test_a_removed_node_is_told_to_join_again_and_not_to_start(croncord, tmp_path, monkeypatch):
+    monkeypatch.setenv("CRONCORD_DATA_DIR", str(tmp_path))
+    stopped = {"LoadState": "loaded", "ActiveState": "inactive", "Result": "success"}
+    monkeypatch.setattr("croncord.cli.own_service.unit_properties", lambda *_: stopped)
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{unused.getsockname()[1]}"
+        assert "systemctl enable" in croncord("doctor", "--url", url)[1]
+        DataDir(tmp_path).leave(name="n3", at=AT)
+        status, out, _ = croncord("doctor", "--url", url)
+    assert status == 1
+    assert "was removed from its cluster" in out
+    assert "`croncord cluster join-token --name n3` on a member" in out
+    assert "systemctl" not in out
 
 
 STOPPED = "LoadState=loaded\nActiveState=inactive\nResult=success\nInvocationID=\n"

@@ -201,3 +201,12 @@ async def test_the_command_for_one_node_does_not_replace_another_that_works(site
     token = await site.token(name="w1", keeps_role=True)
     assert "this host runs w2" in (await site.join(token, *options_of(token), status=6)).err
     assert site.files.record() == record
+
+
+async def test_a_join_reports_its_own_status_without_the_health_of_the_cluster(site, monkeypatch):
+    await site.lose("w1")
+    status = site.backend.services.cluster.status_summary()
+    assert "w1 is down" in status
+    monkeypatch.setattr(HostSetup, "start", lambda _: status)
+    out = (await site.join(await site.token(role="worker"), "--name", "w2")).out
+    assert "voters reachable; active runs on this node: 0\n" in out
