@@ -31,6 +31,7 @@ from croncord.config.data_files import (
     AUTONOMOUS_STORE,
     HISTORY_FILES,
     MEMBER_FILES,
+    REMOVED,
     REPLACED_FILES,
     REPLACED_PREFIX,
     RESTORING,
@@ -121,7 +122,7 @@ class DataDir:
         self.registered_file = data_dir / "introduced"
         self._identity_file = data_dir / "node.json"
         self._record_file = data_dir / "cluster.json"
-        self._removed_file = data_dir / "removed.json"
+        self._removed_file = data_dir / REMOVED
 
     @property
     def has_journal(self) -> bool:
@@ -165,8 +166,8 @@ class DataDir:
             "data directory",
             hint="If it should be a member again, delete its pod. The next pod joins as a new node."
             if note.pod_uid
-            else "To join as a new node, run `croncord cluster join-token` on a member, and the `croncord join` "
-            "command that it prints on this host.",
+            else f"To join again, run `croncord cluster join-token --name {note.name}` on a member, and the "
+            "`croncord join` command that it prints on this host.",
         )
 
     def removal(self) -> RemovalNote | None:
