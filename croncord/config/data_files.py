@@ -13,6 +13,8 @@ RUNS: Final = "runs"
 VAULT_STATE: Final = "vault.json"
 AUTONOMOUS_STORE: Final = "autonomous.journal"
 AUTONOMOUS_REFUSED: Final = "autonomous.refused"
+JOINING: Final = b"joining\n"
+"""In `AUTONOMOUS_REFUSED` after a join. For a refused copy of a node, that file is empty."""
 AUTONOMOUS_FILES: Final = (
     AUTONOMOUS_STORE,
     "autonomous.new",

@@ -21,7 +21,7 @@ import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import msgspec
 
@@ -30,6 +30,7 @@ from croncord.config.data_files import (
     AUTONOMOUS_REFUSED,
     AUTONOMOUS_STORE,
     HISTORY_FILES,
+    JOINING,
     MEMBER_FILES,
     REMOVED,
     REPLACED_FILES,
@@ -51,9 +52,6 @@ from croncord.text.os_errors import os_error_text
 from croncord.text.timestamps import iso_utc
 
 log = logging.getLogger(__name__)
-
-_JOINING: Final = b"joining\n"
-"""In the file that otherwise marks a refused copy of a node."""
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -358,10 +356,10 @@ class DataDir:
         The node reports their runs when it has joined, and starts none until then.
         """
         mark = self._data_dir / AUTONOMOUS_REFUSED
-        if mark.exists() and mark.read_bytes() != _JOINING:  # the original node has the real ones
+        if mark.exists() and mark.read_bytes() != JOINING:  # the original node has the real ones
             self.delete_delegations()
         elif (self._data_dir / AUTONOMOUS_STORE).exists():
-            write_private(mark, _JOINING)
+            write_private(mark, JOINING)
         for directory in (self._data_dir / RUNS).glob("*.*"):
             if directory.is_dir() and not read_order(str(directory)).get("is_local"):
                 (replaced / RUNS).mkdir(mode=0o700, parents=True, exist_ok=True)

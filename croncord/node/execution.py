@@ -115,8 +115,10 @@ def build_execution(
     def obstacle() -> str:
         if store.is_closed:
             return "the node is leaving the cluster"
+        if duplicate.is_for_join:
+            return "the node has not reached the cluster since it joined"
         if duplicate.is_set:
-            return "the cluster has not accepted this copy of the node"
+            return "the cluster refuses this copy of the node"
         if may_be_refused():
             return "the node is checking with the cluster that it is not a copy"
         if not settings.run_jobs:

@@ -19,7 +19,7 @@ from tests.support.system.container_runtimes import IMAGE, PROGRAM, private_runt
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
 STORE = "autonomous.journal"
-REFUSED = "autonomous jobs cannot start: the cluster has not accepted this copy"
+REFUSED = "autonomous jobs cannot start: the cluster refuses this copy"
 
 
 class Job:

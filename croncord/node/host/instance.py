@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from croncord.config.data_files import AUTONOMOUS_REFUSED, AUTONOMOUS_STORE
+from croncord.config.data_files import AUTONOMOUS_REFUSED, AUTONOMOUS_STORE, JOINING
 from croncord.node.shim.kill import boot_id
 from croncord.node.shim.spawn import boottime
 from croncord.storage.private_file import write_private
@@ -42,9 +42,10 @@ class DuplicateMark:
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / AUTONOMOUS_REFUSED
         self.is_set = self._path.exists()
+        self.is_for_join = self.is_set and self._path.read_bytes() == JOINING
 
     def update(self, is_refused: bool) -> None:  # noqa: FBT001  a callback
-        self.is_set = is_refused
+        self.is_set, self.is_for_join = is_refused, False
         try:
             if not is_refused:
                 self._path.unlink(missing_ok=True)
