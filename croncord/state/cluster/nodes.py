@@ -237,7 +237,7 @@ class SetLogLevel(Command[Node], frozen=True, kw_only=True, tag="SetLogLevel"):
         return node_events(self.name)
 
 
-class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
+class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNode"):
     """Remove a node and permanently reject its disk. Rejected while it has active runs.
 
     The leader then removes it from the voters.
@@ -252,8 +252,8 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
     revokes_token: Annotated[bool, since(4)] = False
     """Also delete the join token that admitted the node, so that it has no time to join again."""
 
-    def apply(self, state: ClusterState) -> Outcome[Node]:
-        """Remove a node that is down or idle, and record its disk as removed."""
+    def apply(self, state: ClusterState) -> Outcome[Node | None]:
+        """Remove a node that is down or idle, or one that has not returned, which has no value."""
         node = state.nodes.get(self.name)
         if node is None:
             return self._remove_awaited(state)
@@ -280,7 +280,7 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
             state.join_tokens.pop(node.join_token, None)
         return Outcome(node)
 
-    def _remove_awaited(self, state: ClusterState) -> Outcome[Node]:
+    def _remove_awaited(self, state: ClusterState) -> Outcome[None]:
         record = awaited_nodes(state).get(self.name)
         if record is None or self.deregisters:
             return refuse("not_found", f"no node named {self.name!r}")
@@ -288,7 +288,7 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
         close_for_former_nodes(state, state.failures.of_node(self.name))
         if self.revokes_token:
             state.join_tokens.pop(record.join_token, None)
-        return Outcome()
+        return Outcome(None)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         details = []
