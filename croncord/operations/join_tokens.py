@@ -98,7 +98,10 @@ class ReplacedNodeView(View, frozen=True, kw_only=True):
         if not self.service_user:
             text += " If that was root, add --run-as root to `croncord join`."
         if not (self.service_user or token.only_for or token.labels):  # all are recorded together
-            text += " If it had a reservation or assigned labels, pass --only-for or --label here."
+            text += (
+                " If it had a reservation or assigned labels, pass --only-for or --label to "
+                "`croncord cluster join-token`."
+            )
         return text
 
 

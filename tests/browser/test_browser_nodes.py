@@ -30,3 +30,16 @@ async def test_a_rack_is_found_among_five_hundred_nodes_and_back_leads_to_the_ra
         await page.go_forward()
         await expect(page.get_by_text("10 nodes match")).to_be_visible()
         await expect(page.get_by_label("Search nodes")).to_have_value("web-12")
+
+
+async def test_the_command_for_a_replacement_has_the_former_role(browser):
+    async with player(browser) as person:
+        page = person.page
+        crowd_of_nodes(person.backend, 1, role="worker")
+        name = "web-000.fra.shop.example"
+        await person.play("/cluster/join-token")
+        await page.get_by_label("Name of the failed or removed node").fill(name)
+        await page.get_by_role("button", name="Show command to replace it").click()
+        await expect(page.get_by_text(f"The token replaces {name}, a worker")).to_be_visible()
+        await expect(page.get_by_text("--role worker").first).to_be_visible()
+        assert await faults_in(page) == []
