@@ -489,7 +489,7 @@ def _print_result(settings: Settings, header: Header, done: dict[str, Any]) -> N
     if done["unreported"]:
         echo(
             f"Marked {plural(done['unreported'], 'unreported run')} of autonomous jobs as lost. "
-            "A host that returns reports its results."
+            "A host that returns reports those that the old cluster had not received."
         )
 
 

@@ -93,7 +93,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add(
         "--replace-data",
         action="store_true",
-        help="move the existing data of this host to DATA_DIR/replaced-TIME and join anew; the runs of "
+        help="move the existing data of this host to DATA_DIR/replaced-TIME and join again; the runs of "
         "its autonomous jobs stay, and are reported",
     )
     add_setup_options(parser)
