@@ -77,7 +77,7 @@ async def run_until_startable(settings: Settings, advice: Advice, liveness: Watc
             ):
                 await wait_for_intact_members(settings, advice, clock)
 
-    if not problem:  # fail before systemd is told that the node has started
+    if not problem:  # fail before the node reports to systemd that it has started
         check_essential_files(settings, advice)
     liveness.serving(lambda: f"running only autonomous jobs: {problem}")
     return await _run_jobs(settings, vault, liveness, until=until_startable)
