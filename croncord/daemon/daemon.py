@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from croncord import __version__
 from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
+from croncord.clock.own_thread import in_own_thread
 from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
@@ -80,7 +81,6 @@ from croncord.node.host.capability_checks import checks_for, watch_capabilities
 from croncord.node.host.daemon_process import OwnProcess, open_file_checks
 from croncord.node.host.freezer import Freezer
 from croncord.node.host.instance import DuplicateMark, instance_id
-from croncord.node.pace import in_own_thread
 from croncord.node.peers.client import HttpPeers
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.leader_check import PeerCheck

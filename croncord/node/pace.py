@@ -1,9 +1,7 @@
 """Throttling of per-run work, so that the event loop serves requests during a burst of runs."""
 
 import asyncio
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from typing import Final, TypeVar
 
 T = TypeVar("T")
@@ -51,18 +49,3 @@ class FifoThrottle:
         finally:
             hung.cancel()
             release_slot()
-
-
-def in_own_thread(call: Callable[[], T]) -> asyncio.Future[T]:
-    """Like `asyncio.to_thread`, but a hung call blocks neither the shared pool nor shutdown."""
-    future: Future[T] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(call())
-        except Exception as error:  # noqa: BLE001  raised in the waiting task
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="blocking-call", daemon=True).start()
-    return asyncio.wrap_future(future)

@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from croncord.clock import SystemClock
+from croncord.clock.own_thread import in_own_thread
 from croncord.config.data_files import AUTONOMOUS_STORE
 from croncord.config.settings import Settings
 from croncord.daemon.container import shutdown
@@ -30,7 +31,6 @@ from croncord.node.autonomous.journal import Journal
 from croncord.node.autonomous.store import FileStore
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import DuplicateMark, instance_id
-from croncord.node.pace import in_own_thread
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.vault import SecretVault
 from croncord.node.worker.connection import Attachment

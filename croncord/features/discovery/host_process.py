@@ -1,6 +1,7 @@
 """Answers requests about this host in a subprocess.
 
 A file system that hangs then cannot block the daemon, and a worker does not load the importers.
+The periodic check starts no subprocess while its inputs are unchanged.
 """
 
 import asyncio
@@ -10,12 +11,17 @@ import sys
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
+from croncord.clock import Clock, SystemClock
 from croncord.clock.bounded_process import TooMuchOutput, run_bounded
 from croncord.config.settings import Settings
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.record import Run
 from croncord.errors import Unreachable
 from croncord.features.discovery.host import RECEIPTS, stored_time
+from croncord.features.discovery.inputs.last_check import LastCheck
+from croncord.features.discovery.inputs.status import RECORDING_VARIABLE, RecordedReply
 from croncord.protocol.host_requests import READ_SECONDS, REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text
 
@@ -39,7 +45,9 @@ def why_left_to_host(settings: Settings, run: Run, *, is_adopted: bool) -> str:
 
 
 class HostProcess:
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, clock: Clock | None = None) -> None:
+        self._clock = clock or SystemClock()
+        self._last_check = LastCheck(self._clock)
         mode = settings.discovery
         if mode == "adopt" and not settings.run_jobs:
             mode = "no-jobs"  # type: ignore[assignment]  # see `Machine.mode`
@@ -53,19 +61,7 @@ class HostProcess:
         seconds = CHANGE_SECONDS if is_change else READ_SECONDS
         try:
             async with asyncio.timeout(seconds), self._changes if is_change else self._reads:
-                status, reply, errors = await run_bounded(
-                    (sys.executable, "-P", "-m", f"{__package__}.host", *self._arguments),
-                    seconds=None,
-                    stdin=data,
-                    stdout_bytes_max=REPLY_BYTES_MAX,
-                    stderr_bytes_max=REPLY_BYTES_MAX,
-                    env={
-                        "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
-                        "PYTHONPYCACHEPREFIX": sys.pycache_prefix or "",
-                        "PYTHONUTF8": "1",
-                        "PATH": _PATH,
-                    },
-                )
+                return await self._last_check.reply_to(data) or await self._ask_subprocess(data)
         except TimeoutError:
             raise Unreachable(f"the host did not finish within {seconds:g} s") from None
         except TooMuchOutput:
@@ -73,9 +69,31 @@ class HostProcess:
             raise Unreachable(f"the reply exceeds {size} MiB; select fewer entries") from None
         except OSError as error:
             raise Unreachable(f"cannot start a process: {os_error_text(error)}") from None
+
+    async def _ask_subprocess(self, data: bytes) -> bytes:
+        asked_at = self._clock.now()
+        status, output, errors = await run_bounded(
+            (sys.executable, "-P", "-m", f"{__package__}.host", *self._arguments),
+            seconds=None,
+            stdin=data,
+            stdout_bytes_max=REPLY_BYTES_MAX,
+            stderr_bytes_max=REPLY_BYTES_MAX,
+            env={
+                "PYTHONPATH": os.pathsep.join(filter(None, sys.path)),
+                "PYTHONPYCACHEPREFIX": sys.pycache_prefix or "",
+                "PYTHONUTF8": "1",
+                "PATH": _PATH,
+                RECORDING_VARIABLE: "1",
+            },
+        )
         if status:
             _log.error(
                 "discovery failed with status %d: %s", status, errors.decode(errors="replace")
             )
             raise Unreachable("discovery failed on the host; see that node's daemon log")
-        return reply
+        try:
+            recorded = msgspec.msgpack.decode(output, type=RecordedReply)
+        except msgspec.DecodeError:  # any other reply, which must not be repeated
+            return output
+        self._last_check.store(data, asked_at, recorded)
+        return recorded.reply

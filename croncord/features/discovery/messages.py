@@ -178,6 +178,11 @@ class Scan(Request, frozen=True, kw_only=True, tag=True):
     job_names: tuple[tuple[JobId, str], ...] = ()
     """The name of each adopted job, which the host stores together with `retargeted`."""
 
+    @property
+    def is_periodic(self) -> bool:
+        """Whether it is the check of adopted entries, which uses no times of past or future runs."""
+        return self.retargeted is not None
+
 
 class Move(Request, frozen=True, kw_only=True, tag=True):
     orders: tuple[Order, ...]

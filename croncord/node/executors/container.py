@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
 
+from croncord.clock.own_thread import in_own_thread
 from croncord.domain.jobs.container_rules import Volume, parse_volume
 from croncord.node.executors.container_host import may_be_separated, with_node_mounts
 from croncord.node.executors.container_options import (
@@ -30,7 +31,7 @@ from croncord.node.executors.container_options import (
 )
 from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
 from croncord.node.helper_environment import helper_environment
-from croncord.node.pace import FifoThrottle, in_own_thread
+from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
 from croncord.node.process.launcher import Answer, zygote_command

@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from croncord.clock.own_thread import in_own_thread
 from croncord.node.executors.container_driver import (
     CALLS_TO_END,
     Driver,
@@ -13,7 +14,6 @@ from croncord.node.executors.container_driver import (
     cleanup_note,
     result_fields,
 )
-from croncord.node.pace import in_own_thread
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import is_running, look, send
 from croncord.node.shim.order import Order

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from croncord.clock import Clock
 from croncord.clock.bounded_process import TimedOut, run_bounded
+from croncord.clock.own_thread import in_own_thread
 from croncord.config.settings import Settings
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.node.executors.container_options import ContainerSettings, container_settings
 from croncord.node.host.vitals import VitalsProbe
-from croncord.node.pace import in_own_thread
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.protocol.capability_faults import VAULT_LEASES, VOLUMES, bounded_faults
 from croncord.storage.memory_file import create_memory_file

@@ -1,5 +1,6 @@
 """Answers one request on standard input. The arguments are those of `Machine.of_node`."""
 
+import os
 import sys
 import traceback
 from types import TracebackType
@@ -8,15 +9,32 @@ import msgspec
 
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move, scan
-from croncord.features.discovery.messages import Move, Scan
+from croncord.features.discovery.inputs.recording import Recording
+from croncord.features.discovery.inputs.status import RECORDING_VARIABLE, RecordedReply
+from croncord.features.discovery.messages import Inventory, Move, Results, Scan
+from croncord.protocol.host_requests import REPLY_BYTES_MAX
 
 
 def main() -> None:
     machine = Machine.of_node(*sys.argv[1:])
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Scan | Move)
     machine.level = request.level
-    reply = scan(machine, request) if isinstance(request, Scan) else move(machine, request)
-    sys.stdout.buffer.write(msgspec.msgpack.encode(reply))
+    sys.stdout.buffer.write(msgspec.msgpack.encode(_answer(machine, request)))
+
+
+def _answer(machine: Machine, request: Scan | Move) -> Inventory | Results | RecordedReply:
+    if isinstance(request, Move):
+        return move(machine, request)
+    if not (request.is_periodic and os.environ.get(RECORDING_VARIABLE)):
+        return scan(machine, request)
+    recording = Recording(machine)
+    inventory = scan(machine, request)
+    # What the check could not read may change without a trace, or may be readable next time.
+    inputs = None if inventory.gaps else recording.inputs()
+    if inputs is None:
+        return inventory
+    recorded = RecordedReply(reply=msgspec.msgpack.encode(inventory), inputs=inputs)
+    return recorded if len(msgspec.msgpack.encode(recorded)) <= REPLY_BYTES_MAX else inventory
 
 
 def print_failure(kind: type[BaseException], _: BaseException, trace: TracebackType | None) -> None:

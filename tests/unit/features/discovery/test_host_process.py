@@ -172,4 +172,7 @@ def test_a_worker_loads_neither_the_scanner_nor_the_importers():
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     features = ("croncord.features.discovery.", "croncord.features.imports.")
     loaded = {it for it in modules if it.startswith(features)}
-    assert loaded == {host_process.__name__, "croncord.features.discovery.host"}  # only its paths
+    assert {it.removeprefix(features[0]) for it in loaded} == {
+        *("host_process", "host"),  # of the latter, only its paths
+        *("inputs", "inputs.last_check", "inputs.status"),
+    }

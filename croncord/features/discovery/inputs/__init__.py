@@ -1,0 +1,1 @@
+"""Lets a node repeat the reply to the periodic check while nothing that the check read has changed."""
