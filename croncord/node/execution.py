@@ -26,6 +26,7 @@ from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import configured_files
 from croncord.node.process.runner import ProcessRunner
+from croncord.node.process.zygote_demand import ZygoteDemand
 from croncord.node.shim.kill import boot_id
 from croncord.protocol.ports import ScriptOutputs, SecretStores, Vault
 from croncord.state.port import ReplicatedState
@@ -86,6 +87,10 @@ def build_execution(
         node_files=configured_files(settings),
         on_host_shutdown=lambda: execution.stop_taking_runs(),  # noqa: PLW0108  defined below
     )
+    if settings.run_jobs:
+        demand = ZygoteDemand(replica, runner.expect_python_shims)
+        replica.subscribe(demand.on_state_change)
+        replica.on_restored(demand.on_state_change)
     if (settings.data_dir / AUTONOMOUS_STORE).exists():
         EndedAttempts(runs).keep_room()  # opening the journal needs space too
     journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())

@@ -7,14 +7,16 @@ be open to everyone, which any user in the container needs.
 import asyncio
 import contextlib
 import logging
+import pkgutil
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 from weakref import WeakValueDictionary
 
 from croncord.clock.own_thread import in_own_thread
 from croncord.domain.jobs.container_rules import Volume, parse_volume
+from croncord.node import executors
 from croncord.node.executors.container_host import may_be_separated, with_node_mounts
 from croncord.node.executors.container_options import (
     ContainerSettings,
@@ -34,8 +36,9 @@ from croncord.node.helper_environment import helper_environment
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
-from croncord.node.process.launcher import Answer, zygote_command
+from croncord.node.process.launcher import Answer
 from croncord.node.process.script import prepare_script
+from croncord.node.process.shim_code import copy_code, python_forker
 from croncord.node.process.supervision import Supervision
 from croncord.node.shim import rundir
 from croncord.node.shim.order import Order, ShellTest
@@ -49,9 +52,16 @@ VOLUME_SECONDS: Final = 30.0
 SWEEP_SECONDS: Final = 60.0
 MOUNT_POINT: Final = "/croncord"
 
-_ZYGOTE = Path(__file__).with_name("container_shim.py")
+_ZYGOTE = "from croncord.node.executors.container_shim import main; main()"
 _READ_ONLY = (rundir.SCRIPT, rundir.UPSTREAM_RUNS)
 _Prepared = tuple[launch_spec.Draft, list[Volume]]
+
+
+def _shim_modules() -> list[str]:
+    """Return what a container's shim needs besides the plain shim's modules."""
+    own = pkgutil.iter_modules(executors.__path__, f"{executors.__name__}.")
+    storage = ("croncord.storage", "croncord.storage.memory_file")
+    return [executors.__name__, *(it.name for it in own), *storage]
 
 
 class ContainerExecutor:
@@ -59,7 +69,6 @@ class ContainerExecutor:
         self,
         runs: Path,
         settings: ContainerSettings,
-        python: str,
         pace: FifoThrottle,
         unfinished: Callable[[], Iterable[LogKey]],
     ) -> None:
@@ -72,14 +81,17 @@ class ContainerExecutor:
         self._volume_checks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = (
             WeakValueDictionary()
         )
-        # Only `pull` gets this environment, for credential helpers. It stays out of the launch spec.
-        self._forker = Forker(zygote_command(python, _ZYGOTE), environment=helper_environment())
+        self._code: IO[bytes] | None = None
+        self._forker: Forker | None = None
         self._lacks_node_mounts = may_be_separated(settings)
         self._node_mounts_search: asyncio.Future[ContainerSettings] | None = None
         self._sweeper: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        await self._forker.start()
+        self._code = await asyncio.to_thread(copy_code, self._runs, _shim_modules())
+        # Only `pull` gets this environment, for credential helpers. It stays out of the launch spec.
+        self._forker = python_forker(self._code, _ZYGOTE, helper_environment())
+        self._forker.start()
         self._sweeper = asyncio.create_task(self._keep_sweeping(), name="leftover-containers")
 
     async def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
@@ -101,6 +113,7 @@ class ContainerExecutor:
             _open_to_all(Path(mount.source))
         supervision.order = draft.order
         supervision.open_spool()
+        assert self._forker is not None, "it was started"
         return partial(self._forker.answer, self._forker.ask(draft.directory, ""))
 
     async def stop(self) -> None:
@@ -108,7 +121,10 @@ class ContainerExecutor:
             self._sweeper.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await self._sweeper
-        await self._forker.stop()
+        if self._forker is not None:
+            await self._forker.stop()
+        if self._code is not None:
+            self._code.close()
 
     async def _find_node_mounts(self) -> None:
         """Complete the settings, with one search at a time. Raises RuntimeFailure, StartRefused."""

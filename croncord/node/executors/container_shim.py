@@ -7,9 +7,6 @@ runtime's monitor and shared helpers. And its result comes from the driver's rep
 Standard library only. Nothing is imported after the fork, so an upgrade cannot affect a run.
 """
 
-# Paths are strings because importing pathlib would cost memory in every shim.
-# ruff: noqa: PTH100, PTH118
-
 import contextlib
 import json
 import math
@@ -21,9 +18,6 @@ import sys
 import time
 from collections.abc import Callable
 from typing import Any
-
-if not __package__:  # run as a script, so the package is not on sys.path
-    sys.path.append(os.path.abspath(os.path.join(__file__, "../../../..")))
 
 from croncord.node.executors.container_driver import (
     CALLS_TO_END,
@@ -306,5 +300,5 @@ def _without_warnings(data: bytes) -> bytes:
     return b"".join(lines)
 
 
-if __name__ == "__main__":
+def main() -> None:
     zygote.main(ContainerShim)

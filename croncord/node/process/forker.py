@@ -10,6 +10,7 @@ import subprocess
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, Final
 
 from croncord.node.host.daemon_process import restore_open_files
@@ -38,6 +39,11 @@ class _ForkRequest:
     sent_to: socket.socket | None = None
 
 
+def _version_of(program: str) -> tuple[int, ...]:
+    status = Path(program).stat()
+    return status.st_ino, status.st_size, status.st_mtime_ns
+
+
 class Forker:
     """The daemon's side of a zygote."""
 
@@ -51,12 +57,15 @@ class Forker:
     ) -> None:
         """`command` starts the zygote; its socket descriptor is appended as the last argument.
 
-        The zygote inherits the descriptors in `files`. An optional zygote that keeps crashing is
-        not restarted, and its requests are declined.
+        The zygote inherits the descriptors in `files`. An optional zygote is a program of this
+        release. If it keeps crashing or was replaced, it is not restarted, and requests are declined.
         """
+        self._loop = asyncio.get_running_loop()
         self._is_optional = is_optional
+        self._is_stopped = False
         self.has_given_up = False
         self._command = command
+        self._program = _version_of(command[0]) if is_optional else None
         self._files = files
         self._environment = environment or {}
         self._process: subprocess.Popen[bytes] | None = None
@@ -74,20 +83,20 @@ class Forker:
         """The zygote's PID; 0 if there is none."""
         return self._process.pid if self._process else 0
 
-    async def start(self) -> None:
-        """Start the zygote. Raises OSError."""
-        self._spawn()
-        self._reader = asyncio.create_task(self._read())
+    def start(self) -> None:
+        """Start the zygote, unless that was done. The first request does so too. Raises OSError."""
+        if self._reader is None and not self._is_stopped:
+            self._spawn()
+            self._reader = self._loop.create_task(self._read())
 
     def ask(self, *fields: str) -> str:
         """Request a shim without waiting, from any thread; return the ID to pass to `answer`.
 
         The zygote defines the fields.
         """
-        assert self._reader is not None, "it was started"
         number = str(next(self._numbers))
         request = "".join(f"{field}\0" for field in (number, *fields))
-        ready = self._reader.get_loop().create_future()
+        ready = self._loop.create_future()
         pending = _ForkRequest(request.encode(errors="surrogateescape"), ready)
         with (
             self._asking,
@@ -110,13 +119,21 @@ class Forker:
             if self.has_given_up and not pending.ready.done():
                 raise Declined(_KEEPS_DYING)
             if pending.sent_to is None:
+                self._start_for_request()
                 await self._send(pending)
             return await pending.ready
         finally:
             del self._waiting[number]
 
+    def _start_for_request(self) -> None:
+        try:
+            self.start()
+        except OSError as error:
+            raise StartRefused(f"cannot start the process that starts scripts: {error}") from None
+
     async def stop(self) -> None:
         """Stop the zygote. Shims and scripts keep running."""
+        self._is_stopped = True
         if self._reader is not None:
             self._reader.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -124,6 +141,8 @@ class Forker:
         await self._reap()
 
     def _spawn(self) -> None:
+        if self._program is not None and self._program != _version_of(self._command[0]):
+            raise OSError(f"{self._command[0]} was replaced after this node started")
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         ours.setblocking(False)
         with theirs, contextlib.ExitStack() as on_failure:

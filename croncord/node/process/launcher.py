@@ -1,30 +1,25 @@
 """Starts a shim for each run: the compiled shim for most scripts, otherwise the Python one.
 
 The compiled shim handles scripts that need no setup beyond user, directory and umask. If it was not
-built or fails on this host, the node logs why and uses the Python shim.
+built or fails on this host, the node logs why and uses the Python shim. The Python zygote is a
+whole interpreter, so it starts only when it is needed.
 """
 
 import asyncio
 import contextlib
 import fcntl
-import importlib.util
 import itertools
 import logging
-import marshal
 import os
-import pkgutil
 import platform
 import subprocess
-import sys
-import tempfile
-import zipfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import IO, Any, Final
 
-from croncord.node import shim
 from croncord.node.process.forker import Declined, Forker, Meta
+from croncord.node.process.shim_code import BASE_PYTHON, copy_code, python_forker
 from croncord.node.shim.order import Order
 from croncord.node.shim.spawn import is_plain
 
@@ -38,7 +33,7 @@ REQUEST_BYTES: Final = 60_000
 Answer = Callable[[], Awaitable[Meta | None]]
 """Waits until a shim has started its script; see `Forker.answer`."""
 
-_ZYGOTE: Final = Path(shim.__file__).with_name("zygote.py")
+_ZYGOTE: Final = "from croncord.node.shim.zygote import main; main()"
 _USAGE_STATUS = 2
 _GROUPS_MAX = 256
 
@@ -46,11 +41,12 @@ _GROUPS_MAX = 256
 class Launcher:
     """Manages the zygote processes that fork shims."""
 
-    def __init__(self, python: str = sys.executable, directory: Path | None = None) -> None:
+    def __init__(self, directory: Path | None = None) -> None:
         """`directory` holds the anonymous file with the shim's code; None for the temp directory."""
         self._directory = directory
         self._logged: set[str] = set()
-        self._forker = Forker(zygote_command(python, _ZYGOTE))
+        self._python: Forker | None = None
+        self._is_python_expected = False
         self._compiled: Forker | None = None
         self._code: IO[bytes] | None = None
         self._latches = itertools.count()
@@ -58,37 +54,22 @@ class Launcher:
     @property
     def pid(self) -> int:
         """The PID of the zygote that forks most shims; 0 if there is none."""
-        return (self._compiled.pid if self._compiled else 0) or self._forker.pid
+        return next((it.pid for it in (self._compiled, self._python) if it and it.pid), 0)
 
     async def start(self) -> None:
-        """Start the zygotes and log which shim is in use."""
-        await self._forker.start()
-        if not PROGRAM.exists():
-            log.info(
-                "using the Python shim (run supervisor) because the compiled shim was not built for this platform"
-            )
-            return
-        try:
-            await self._start_compiled()
-        except (OSError, ImportError) as error:
-            log.warning(
-                "using the Python shim (run supervisor) because the compiled shim cannot be used: %s",
-                error,
-            )
-        else:
-            log.info(
-                "using the compiled shim (run supervisor); jobs with secrets, limits or log texts use the Python shim instead"
-            )
+        """Start the zygote that forks most shims, and log which that is. Raises OSError."""
+        self._code = await asyncio.to_thread(copy_code, self._directory)
+        self._python = python_forker(self._code, _ZYGOTE)
+        self._compiled = await _start_compiled(self._code)
+        if self._compiled is None or self._is_python_expected:
+            self._python.start()
 
-    async def _start_compiled(self) -> None:
-        # Avoid a virtual environment's interpreter, which an upgrade may remove.
-        python = getattr(sys, "_base_executable", sys.executable)
-        await asyncio.to_thread(_check_programs, python)
-        self._code = await asyncio.to_thread(_shim_code, self._directory)
-        code = self._code.fileno()
-        compiled = Forker([str(PROGRAM), str(code), python], [code], is_optional=True)
-        await compiled.start()
-        self._compiled = compiled
+    def expect_python_shims(self) -> None:
+        """Start the Python zygote now, so that its first run does not wait for it."""
+        self._is_python_expected = True
+        if self._python is not None:
+            with contextlib.suppress(OSError):  # that run tries again, and reports the error
+                self._python.start()
 
     def _log_fallback(self, reason: str) -> None:
         """Log each reason once: most of them apply to every run on this host."""
@@ -101,7 +82,8 @@ class Launcher:
 
     def ask(self, directory: str, cgroup: str = "") -> Answer:
         """Request a Python shim, from the thread that wrote its directory."""
-        return partial(self._forker.answer, self._forker.ask(directory, cgroup))
+        assert self._python is not None, "it was started"
+        return partial(self._python.answer, self._python.ask(directory, cgroup))
 
     @contextlib.contextmanager
     def ask_ahead(
@@ -142,16 +124,34 @@ class Launcher:
 
     async def stop(self) -> None:
         """Stop the zygotes. Shims and scripts keep running."""
-        await self._forker.stop()
-        compiled, self._compiled = self._compiled, None
-        if compiled is not None:
-            await compiled.stop()
+        forkers, self._compiled = (self._python, self._compiled), None
+        for forker in filter(None, forkers):
+            await forker.stop()
         if self._code is not None:
             self._code.close()
 
 
-def zygote_command(python: str, script: Path) -> list[str]:
-    return [python, "-I", "-S", "-X", "utf8", str(script)]
+async def _start_compiled(code: IO[bytes]) -> Forker | None:
+    if not PROGRAM.exists():
+        log.info(
+            "using the Python shim (run supervisor) because the compiled shim was not built for this platform"
+        )
+        return None
+    command = [str(PROGRAM), str(code.fileno()), BASE_PYTHON]
+    try:
+        await asyncio.to_thread(_check_programs, BASE_PYTHON)
+        compiled = Forker(command, [code.fileno()], is_optional=True)
+        compiled.start()
+    except OSError as error:
+        log.warning(
+            "using the Python shim (run supervisor) because the compiled shim cannot be used: %s",
+            error,
+        )
+        return None
+    log.info(
+        "using the compiled shim (run supervisor); jobs with secrets, limits or log texts use the Python shim instead"
+    )
+    return compiled
 
 
 def plan_of(order: Order, *, has_secrets: bool) -> tuple[str, ...]:
@@ -194,35 +194,3 @@ def _check_programs(python: str) -> None:
         raise OSError(f"{PROGRAM} exited with code {status}")
     if not os.access(python, os.X_OK):
         raise OSError(f"{python} cannot be executed")
-
-
-def _shim_code(directory: Path | None) -> IO[bytes]:
-    """Return an anonymous zip file of the shim's modules that Python can run. Raises OSError."""
-    with contextlib.ExitStack() as on_failure:
-        file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
-        _write_archive(file)
-        # A shim opens it by this path, which some file systems reject for an anonymous file.
-        os.close(os.open(f"/proc/self/fd/{file.fileno()}", os.O_RDONLY))
-        on_failure.pop_all()
-    return file
-
-
-def _write_archive(file: IO[bytes]) -> None:
-    names = ["croncord", "croncord.node", shim.__name__, "croncord.protocol"]
-    names += ["croncord.protocol.log_frames"]
-    names += ["croncord.text.credentials", "croncord.text.credential_masking"]
-    names += ["croncord.text", "croncord.text.cuts", "croncord.text.script_outputs"]
-    names += [module.name for module in pkgutil.iter_modules(shim.__path__, f"{shim.__name__}.")]
-    with zipfile.ZipFile(file, "w") as archive:
-        archive.writestr("__main__.py", "from croncord.node.shim.takeover import main\nmain()\n")
-        for name in names:
-            module = importlib.util.find_spec(name)
-            assert module is not None
-            path = name.replace(".", "/") + (
-                "/__init__" if module.submodule_search_locations else ""
-            )
-            code = module.loader.get_code(name)  # type: ignore[union-attr]
-            # The .pyc format; the zeros mean that there is no source to compare with.
-            content = importlib.util.MAGIC_NUMBER + bytes(12) + marshal.dumps(code)
-            archive.writestr(f"{path}.pyc", content)
-    file.flush()

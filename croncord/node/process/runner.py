@@ -8,7 +8,6 @@ import asyncio
 import contextlib
 import logging
 import shutil
-import sys
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -103,7 +102,6 @@ class ProcessRunner:
         groups: CgroupRoot = NO_GROUPS,
         containers: "ContainerSettings | None" = None,
         node_files: Iterable[Path] = (),
-        python: str = sys.executable,
         on_host_shutdown: Callable[[], None] = lambda: None,
     ) -> None:
         self._runs = runs
@@ -112,7 +110,7 @@ class ProcessRunner:
         self._groups = groups
         self._pace = FifoThrottle()
         self._users: dict[str, None] = {}
-        self._forker = Launcher(python, runs)
+        self._forker = Launcher(runs)
         home = JobHome(runs, node_files)
         self._processes: Executor = ProcessExecutor(home, groups, self._forker, self._pace)
         self._containers: Executor | None = None
@@ -120,9 +118,7 @@ class ProcessRunner:
             # Nodes without a container runtime do not load this code.
             from croncord.node.executors.container import ContainerExecutor  # noqa: PLC0415
 
-            self._containers = ContainerExecutor(
-                runs, containers, python, self._pace, self._unfinished
-            )
+            self._containers = ContainerExecutor(runs, containers, self._pace, self._unfinished)
         self._attempts: dict[LogKey, _Attempt] = {}
         self._awaited: dict[LogKey, asyncio.Future[None]] = {}
         """For the local ones among them: done once `wait` was called."""
@@ -164,6 +160,9 @@ class ProcessRunner:
     def zygote_pid(self) -> int:
         """PID of the process that most shims are forked from, or 0 if there is none."""
         return self._forker.pid
+
+    def expect_python_shims(self) -> None:
+        self._forker.expect_python_shims()
 
     def progress(self) -> dict[str, float]:
         """Return the `::progress` percentage of running scripts, by run ID."""

@@ -1,8 +1,8 @@
 """The zygote: a small, single-threaded, preloaded process from which shims are forked.
 
 The daemon starts it with one end of a socket pair, and it forks one shim per request. It exits when
-the daemon's end closes, while its shims keep running. A restarted daemon starts a new zygote, so
-both always run the same release.
+the daemon's end closes, while its shims keep running. It loads the daemon's copy of the code
+(`croncord.node.process.shim_code`), so both always run the same release.
 
 - Request: the request number, a run directory and a cgroup (may be empty), each terminated by a NUL
   byte.
@@ -16,9 +16,6 @@ The daemon does not fork shims itself, because copying its page tables is slow (
 ms here), and because its threads and open LMDB environments are not fork-safe.
 """
 
-# Paths are strings because importing pathlib would cost memory in every shim.
-# ruff: noqa: PTH100, PTH118
-
 import contextlib
 import functools
 import gc
@@ -29,9 +26,6 @@ import signal
 import socket
 import sys
 from typing import Any
-
-if not __package__:  # run as a script, so the package is not on sys.path
-    sys.path.append(os.path.abspath(os.path.join(__file__, "../../../..")))
 
 from croncord.node.shim import MESSAGE_BYTES
 from croncord.node.shim.cgroup import make_group
@@ -149,7 +143,3 @@ def main(kind: type[Shim] = Shim) -> None:
     gc.collect()
     gc.freeze()
     Zygote(socket.socket(fileno=int(sys.argv[1])), kind).serve()
-
-
-if __name__ == "__main__":
-    main()

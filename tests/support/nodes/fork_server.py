@@ -32,8 +32,6 @@ _SERVER_COUNT = 3
 """Forks share a hash seed. Members need different ones, or replicated code could depend on it."""
 _STARTUP_VARIABLES = ("PYTHON", "LD_", "LANG", "LC_", "TZ", "OPENSSL", "AIOHTTP")
 """Prefixes of the variables that are read before or during the imports."""
-_STANDALONE = ("croncord.node.shim.zygote", "croncord.node.executors.container_shim")
-"""Programs that change `sys.path` when they are imported."""
 _MESSAGE_BYTES = 200_000
 
 _context_of_servers = None
@@ -154,8 +152,7 @@ def _serve() -> list[str]:
     """Fork for each request until the test process ends. Returns only in a forked process."""
     gc.disable()
     for module in pkgutil.walk_packages(croncord.__path__, "croncord."):
-        if module.name not in _STANDALONE:
-            importlib.import_module(module.name)
+        importlib.import_module(module.name)
     del sys.modules["croncord.__main__"], croncord.__main__  # or `runpy` warns
     gc.freeze()
     gc.enable()

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-import croncord
 from croncord.clock import SystemClock
 from croncord.domain.model import Container
 from croncord.node.executors import container, container_options
@@ -460,16 +459,9 @@ async def test_busy_runtime_delays_runs_without_failing_them(node, runtime, monk
     assert node.logs.output(killed) == b""
 
 
-async def test_timeout_needs_neither_the_daemon_nor_its_code(node, runtime, monkeypatch, tmp_path):
-    installed = tmp_path / "installed" / "croncord"
-    for name in ("node", "protocol", "storage", "text"):
-        shutil.copytree(Path(croncord.__file__).parent / name, installed / name)
-    with monkeypatch.context() as patch:
-        patch.setattr(container, "_ZYGOTE", installed / "node/executors/container_shim.py")
-        await node.restart()
+async def test_timeout_needs_no_daemon(node, runtime):
     key = await node.launch(SLEEP, timeout_seconds=2)
     await node.runner.stop()
-    shutil.rmtree(installed)
     await eventually(lambda: is_gone(node.pid(key, "shim")), "the timeout")
     assert runtime.containers() == {}
     await node.restart()

@@ -210,12 +210,13 @@ async def test_start_logs_which_shim_is_in_use(bench, caplog):
     assert len(logged(caplog, f"using the {name} shim")) == 1
 
 
-@only_compiled
-async def test_python_shim_is_used_when_the_code_cannot_be_written(bench, monkeypatch, caplog):
-    monkeypatch.setattr("zipfile.ZipFile.writestr", failing(errno.ENOSPC))
-    await restart(bench)
-    assert (await bench.run("exit 3"))[1].exit_code == 3
-    assert len(logged(caplog, "cannot be used: [Errno 28] No space left on device")) == 1
+async def test_code_stays_in_memory_when_it_cannot_be_written(bench, monkeypatch):
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr("tempfile.TemporaryFile", failing(errno.ENOSPC))
+        await restart(bench)
+    for changes in ({}, {"nice": 1}):
+        assert (await bench.run("exit 3", **changes))[1].exit_code == 3
+    assert (await bench.run("sleep 600", timeout_seconds=1))[1].outcome == "timed_out"
 
 
 @only_compiled

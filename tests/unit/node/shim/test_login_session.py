@@ -7,14 +7,11 @@ import pytest
 
 from croncord.node.process import launcher
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, PROCESSES, Cgroup
-from tests import ROOT
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="`run_like` needs root")
 
-ZYGOTE = """
-import sys
-sys.path.append({root!r})
+ZYGOTE = """\
 from croncord.node.shim import cron_session, login_session, zygote
 from croncord.node.shim.cgroup import make_group, move_into
 
@@ -55,9 +52,8 @@ def is_read_only():
 def session(group_home, tmp_path, monkeypatch, is_read_only):
     places = group_home.places("session.scope", [MEMORY, PROCESSES, CPU])
     directories = sorted({it for it in places.values() if it.endswith("session.scope")})
-    script = tmp_path / "zygote.py"
     values = {"session": directories, "closed": str(tmp_path / "closed")}
-    script.write_text(ZYGOTE.format(root=str(ROOT), is_read_only=is_read_only, **values))
+    script = ZYGOTE.format(is_read_only=is_read_only, **values)
     monkeypatch.setattr(launcher, "_ZYGOTE", script)
     return Cgroup({MEMBERS: places[MEMBERS]})
 
