@@ -7,7 +7,7 @@ and removed.
 import base64
 import binascii
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from operator import itemgetter
 from typing import Any, TypeVar
@@ -45,15 +45,28 @@ def page(
 
     The keys must be of one type and the IDs unique. Raises Invalid for an invalid cursor.
     """
-    check_limit(limit)
-    keyed: list[Any] = []
-    rest: list[Any] = []
-    for entry in entries:
-        (rest if entry[0] is None else keyed).append(entry)
+    ordered = in_order(entries, descending=descending)
+    return page_of_sorted(ordered, descending=descending, limit=limit, cursor=cursor)
+
+
+def in_order(
+    entries: Iterable[tuple[Key, str, T]], *, descending: bool
+) -> list[tuple[Key, str, T]]:
+    """Sort entries by key and ID. Those without a key come last."""
+    listed = list(entries)
+    keyed = [entry for entry in listed if entry[0] is not None]
+    rest = [entry for entry in listed if entry[0] is None]
     # Ids are unique, so comparing never gets as far as the values.
     keyed.sort(reverse=descending)
     rest.sort(key=itemgetter(1))
-    ordered = keyed + rest
+    return keyed + rest
+
+
+def page_of_sorted(
+    ordered: Sequence[tuple[Key, str, T]], *, descending: bool, limit: int, cursor: str
+) -> tuple[list[T], str | None]:
+    """Like `page`, for the result of `in_order`."""
+    check_limit(limit)
     start = 0
     if cursor:
         seen = _decode(cursor)
@@ -69,7 +82,7 @@ def page(
 def page_in_order(
     follow: Callable[[Position | None], Iterator[tuple[Key, str, T]]], *, limit: int, cursor: str
 ) -> tuple[list[T], str | None]:
-    """Like `page`, for a list that is already sorted; the cost depends only on the page size.
+    """Like `page`, for an index; the cost depends only on the page size.
 
     `follow` yields the entries after a position, or all entries for None.
     """

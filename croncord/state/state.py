@@ -146,6 +146,7 @@ class ClusterState(OpenRuns):
         self.nodes.watch(self.delegations.changed_nodes)
         self.deleted_jobs.watch(self.delegations.changed_jobs)
         self._names: SortedDict[str, str] = SortedDict()
+        self._ids: SortedList[str] = SortedList()
         self._after: dict[str, set[str]] = {}
         """IDs of the downstream jobs by job name."""
         self._waiters: dict[str, set[str]] = {}
@@ -303,6 +304,9 @@ class ClusterState(OpenRuns):
         names = _onward(self._names, after, descending=descending)
         return (self.jobs[self._names[name]] for name in names)
 
+    def jobs_by_id(self, after: str) -> Iterator[Job]:
+        return (self.jobs[job_id] for job_id in _onward(self._ids, after, descending=False))
+
     def jobs_by_tick(
         self, after: tuple[datetime, str] | None = None, *, descending: bool = False
     ) -> Iterator[Job]:
@@ -359,6 +363,7 @@ class ClusterState(OpenRuns):
     def _index_definition(self, job: Job, old: Job | None) -> None:
         if old is None:
             self.definitions_stamp = object()
+            self._ids.add(job.id)
         else:
             if old.name != job.name:
                 del self._names[old.name]
@@ -384,6 +389,7 @@ class ClusterState(OpenRuns):
         self.tagged.remove(self.jobs.pop(job.id))
         self.definitions_stamp = object()
         del self._names[job.name]
+        self._ids.remove(job.id)
         if job.next_due is not None:
             self._due.remove((job.next_due, job.id))
         self._unlink(job)
@@ -483,6 +489,7 @@ class ClusterState(OpenRuns):
     def rebuild_indexes(self) -> None:
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
+        self._ids = SortedList(self.jobs)
         self._after, self._waiters, self.paused_jobs = {}, {}, set()
         self.host_event_jobs, self.delegations.wanted = set(), {}
         self.tagged = TagIndex(self.jobs.values())
@@ -507,6 +514,7 @@ class ClusterState(OpenRuns):
             assert copies[name].digest == table.digest, f"digest of {name}"
         fresh.rebuild_indexes()
         assert self._names == fresh._names, "job names are unique and indexed"
+        assert self._ids == fresh._ids, "job IDs are indexed"
         assert self._after == fresh._after, "dependents are indexed"
         assert self._waiters == fresh._waiters, "waiting jobs are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"

@@ -16,7 +16,7 @@ from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.nodes import unconfirmed_jobs
 from croncord.service.implements import implements
-from croncord.service.jobs.listing import has_words
+from croncord.service.jobs.search.conditions import has_words
 from croncord.service.jobs.views import job_definition
 from croncord.service.lookup import DeletedJobs
 from croncord.service.paging import page

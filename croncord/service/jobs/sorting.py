@@ -12,6 +12,8 @@ from croncord.state.state import ClusterState
 SORTS = ("name", "next_run", "last_run", "updated_at")
 KEPT = ("name", "next_run", "last_run")
 """The orders that the state indexes. `next_run` is usable only while there are no calendars."""
+BY_JOB = ("next_run", "updated_at")
+"""The orders that depend only on the jobs and the calendars, and not on runs."""
 
 Entry = tuple[Key, str, Job]
 
@@ -82,9 +84,9 @@ def _by_time(
             if job.id in wanted and (key := sort_key(job, sort, state, ticks)) is not None:
                 yield key, job.id, job
     seen = after.id if after is not None and after.key is None else ""
-    for job_id in sorted(job_id for job_id in wanted if job_id > seen):
-        if sort_key(state.jobs[job_id], sort, state, ticks) is None:
-            yield None, job_id, state.jobs[job_id]
+    for job in state.jobs_by_id(seen):
+        if job.id in wanted and sort_key(job, sort, state, ticks) is None:
+            yield None, job.id, job
 
 
 def _instant(key: Key) -> datetime:

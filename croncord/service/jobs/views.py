@@ -1,14 +1,15 @@
 """Conversion of jobs in the replicated state to their API form."""
 
-from collections import Counter
 from collections.abc import Iterable
 from datetime import datetime
 from enum import StrEnum
+from functools import cache
 from typing import TypeVar
 
 import msgspec
+from msgspec.structs import asdict, astuple
 
-from croncord.domain.fields import write_compatible
+from croncord.domain.fields import write_compatible, write_fields
 from croncord.domain.jobs.result import JobResult
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
@@ -46,8 +47,7 @@ class _Script(StrEnum):
 
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
     """Return the job definition in request format."""
-    fields = write_compatible(spec)
-    fields["schedule"] = spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule)
+    fields = write_compatible(spec) | _times_json(spec)
     fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
     fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])
     fields["after"], fields["locks"] = list(fields["after"]), list(fields["locks"])
@@ -55,10 +55,17 @@ def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
         fields["parameters"] = [
             {**it, "choices": list(it["choices"])} for it in fields["parameters"]
         ]
-    fields["start_at"], fields["end_at"] = iso_or_none(spec.start_at), iso_or_none(spec.end_at)
     if not script:
         del fields["script"]
     return fields
+
+
+def _times_json(spec: JobSpec) -> Json:
+    return {
+        "schedule": spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule),
+        "start_at": iso_or_none(spec.start_at),
+        "end_at": iso_or_none(spec.end_at),
+    }
 
 
 def job_state(state: ClusterState, job: Job) -> str:
@@ -95,30 +102,23 @@ def _last_run(result: JobResult, active: Iterable[Run], open_failures: int) -> L
     return LastRun.of(group.run, summary=summary, open_failures=open_failures)
 
 
-def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[str, int]:
-    """Return how many of these jobs, or of all jobs for None, are in each state."""
-    counted = state.jobs if job_ids is None else job_ids
-    counts = Counter(
-        {
-            it: len(ids if job_ids is None else ids & job_ids)
-            for it, ids in state.by_last_state.items()
-        }
-    )
-    counts["waiting"] += len(counted) - counts.total()
-    busy = {
-        job_id: busy_state(state, job_id)
-        for job_id in (*state.jobs_with_runs(), *state.failures.silent_counts)
-    }
-    busy |= dict.fromkeys(state.paused_jobs, "paused")
-    busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
-    counts.update(busy[job_id] for job_id in busy_ids)
-    counts -= Counter(_last_state(state, job_id) for job_id in busy_ids)
-    return dict(counts)
-
-
 def job_definition(spec: JobSpec, *, script: bool = True) -> JobDefinition:
-    definition = msgspec.convert(spec_json(spec, script=False), JobDefinition)
+    """Convert only the fields that are set: the others would be most of a long list's cost."""
+    defaults, converted = _blank_job()
+    fields = {
+        name: write_compatible(it) if isinstance(it, msgspec.Struct) else write_fields(it)
+        for name, it, default in zip(spec.__struct_fields__, astuple(spec), defaults, strict=True)
+        if it is not default and it != default and name != "script"
+    }
+    definition = msgspec.convert(converted | fields | _times_json(spec), JobDefinition)
     return with_script(definition, spec) if script else definition
+
+
+@cache
+def _blank_job() -> tuple[tuple[object, ...], Json]:
+    """Return the values of a definition that sets nothing, and their API form by name."""
+    spec = JobSpec(name="", script="")
+    return astuple(spec), asdict(msgspec.convert(spec_json(spec, script=False), JobDefinition))
 
 
 def with_script(definition: _Definition, spec: JobSpec) -> _Definition:
@@ -151,7 +151,7 @@ def job_view(
     pause, mute = pause_details(state, job.id), MUTES.of(state).get(job.id)
     ping = next_ping(state, job)
     return JobAnswer(
-        **msgspec.structs.asdict(definition),
+        **asdict(definition),
         id=job.id,
         version=job.version,
         state=job_state(state, job),

@@ -33,10 +33,7 @@ def managed_by(
     )
 
 
-def job_ids_of_sources(
-    state: ClusterState, sources: Collection[str], among: frozenset[str] | None
-) -> frozenset[str]:
-    """Return those of the jobs, or of all jobs for None, that one of the sources manages."""
-    job_ids = state.jobs if among is None else among
+def job_ids_of_sources(state: ClusterState, sources: Collection[str]) -> frozenset[str]:
+    """Return the IDs of the jobs that one of the sources manages."""
     records = MANAGED_JOBS.of(state).items()
-    return frozenset(key for key, it in records if it.source in sources and key in job_ids)
+    return frozenset(key for key, it in records if it.source in sources and key in state.jobs)
