@@ -4,7 +4,6 @@ Every command imports this module, and the shell runs one for each Tab, so slow 
 """
 
 import argparse
-import contextlib
 import os
 from itertools import zip_longest
 from typing import Any, Final
@@ -16,7 +15,6 @@ from croncord.errors import CronCordError
 from croncord.text.printable import printable
 
 SHELLS: Final = ("bash", "zsh", "fish")
-_WAIT_SECONDS: Final = 3
 _EXAMPLES: Final = """\
 examples:
   croncord completion bash > ~/.croncord.bash   # source it in ~/.bashrc
@@ -48,12 +46,17 @@ def completion_script(shell: str) -> str:
 
 def complete(nouns: Nouns) -> None:
     """Send the shell the completions of its command line, and exit."""
-    from argcomplete import autocomplete  # noqa: PLC0415
+    from argcomplete import CompletionFinder  # noqa: PLC0415
+
+    class Finder(CompletionFinder):
+        def filter_completions(self, completions: list[str]) -> list[str]:
+            """Remove duplicates. The inherited method compares each name with all others."""
+            return list(dict.fromkeys(completions))
 
     line = os.environ.get("COMP_LINE", "")[: int(os.environ["COMP_POINT"])]
     parser = whole_parser(nouns, only=_verb_prefixes(line.split()))
     _add_completers(parser)
-    autocomplete(parser, always_complete_options=False)
+    Finder()(parser, always_complete_options=False)
 
 
 def _verb_prefixes(words: list[str]) -> dict[str, str]:
@@ -74,21 +77,13 @@ def _add_completers(parser: argparse.ArgumentParser) -> None:
 
 
 def _job_names(prefix: str, parsed_args: argparse.Namespace, **_: object) -> dict[str, str]:
-    """Return names with descriptions; none on errors, which would garble the prompt."""
-    import asyncio  # noqa: PLC0415
+    """Return names with descriptions. An error is printed, or it would look like no match."""
+    from argcomplete import warn  # noqa: PLC0415
 
-    from croncord.client.connection import find_connection  # noqa: PLC0415
-    from croncord.client.http import Transport  # noqa: PLC0415
-    from croncord.operations.jobs import LIST_JOBS, JobsQuery  # noqa: PLC0415
+    from croncord.cli.job_names import fetch_names  # noqa: PLC0415
 
-    async def fetch() -> dict[str, str]:
-        url, token, ca = (getattr(parsed_args, it, None) for it in ("url", "token", "ca"))
-        connection = find_connection(url, token, os.environ, ca)
-        client = Transport(connection)
-        async with asyncio.timeout(_WAIT_SECONDS):
-            jobs = (await client.call_all(LIST_JOBS, JobsQuery(q=prefix))).value
-        return {job.name: printable(job.description.partition("\n")[0]) for job in jobs}
-
-    with contextlib.suppress(CronCordError, TimeoutError):
-        return asyncio.run(fetch())
-    return {}
+    try:
+        return fetch_names(parsed_args, prefix)
+    except CronCordError as error:
+        warn(f"croncord: cannot complete job names: {printable(error.message)}")
+        return {}

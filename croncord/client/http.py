@@ -37,7 +37,8 @@ PATIENCE_SECONDS = 10.0
 """How long 503 responses are retried: enough for several elections."""
 _PAUSE_SECONDS = 0.25
 _ANY_ENDPOINT = "/api/v1/nodes"
-_PAGE = 100
+_PAGE = 1000
+"""The largest page that every release accepts."""
 _CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
 _HELP_LINK = re.compile(r'<(/[\w/#%.~-]+)>; rel="help"')
 _CHECK_PROXY = (

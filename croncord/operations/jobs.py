@@ -84,6 +84,11 @@ class JobsQuery(ReadInput, frozen=True, kw_only=True):
     cursor: str = ""
 
 
+class NamesQuery(ReadInput, frozen=True, kw_only=True):
+    prefix: str = ""
+    """Text that the name must begin with. Case matters."""
+
+
 class TagsQuery(ReadInput, frozen=True, kw_only=True):
     q: str = ""
     """Text that the tag must contain, ignoring case."""
@@ -317,6 +322,20 @@ class JobPage(View, frozen=True, kw_only=True):
     """Job counts by state, ignoring the `state` filter."""
     problems: dict[str, int] = msgspec.field(default_factory=dict)
     """Job counts by the kinds in their `problems`, likewise."""
+
+
+class NamedJob(View, frozen=True, kw_only=True):
+    """A job in a list of names."""
+
+    name: str
+    summary: str
+    """The first line of the job's description, up to 200 characters."""
+
+
+class NameList(View, frozen=True, kw_only=True):
+    """All matching jobs, sorted by name."""
+
+    items: list[NamedJob]
 
 
 class TagView(View, frozen=True, kw_only=True):
@@ -571,6 +590,9 @@ class WhyAnswer(View, frozen=True, kw_only=True):
 
 
 LIST_JOBS = Operation("GET /api/v1/jobs", JobsQuery, JobPage, "List jobs, without their scripts")
+LIST_NAMES = Operation(
+    "GET /api/v1/jobs:names", NamesQuery, NameList, "List the job names that begin with a prefix"
+)
 LIST_TAGS = Operation(
     "GET /api/v1/tags", TagsQuery, TagPage, "List tags with their job counts and worst states"
 )

@@ -34,6 +34,7 @@ from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
+from croncord.service.jobs.search.names import names_with_prefix
 from croncord.service.jobs.views import job_view, spec_json, with_script
 from croncord.service.lookup import (
     find_job,
@@ -84,6 +85,12 @@ class JobService:
         """Return a job by name or id."""
         state = await self._state_client.read(stale=stale)
         return self._shown(caller, find_job(state, caller, ref), state)
+
+    @implements(ops.LIST_NAMES)
+    async def names(self, caller: Caller, query: ops.NamesQuery) -> ops.NameList:
+        caller.require("viewer")
+        state = await self._state_client.read(stale=bool(query.stale))
+        return ops.NameList(items=await names_with_prefix(state, caller, query.prefix))
 
     @implements(ops.LIST_VERSIONS)
     async def versions(self, caller: Caller, ref: ops.JobRef) -> ops.JobVersions:

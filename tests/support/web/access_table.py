@@ -49,6 +49,7 @@ ROWS = (
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
         GET /api/v1/deleted-jobs
+        GET /api/v1/jobs:names
         GET /api/v1/jobs:notify-defaults
         GET /api/v1/jobs:unconfirmed
         GET /api/v1/tags

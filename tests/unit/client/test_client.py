@@ -248,7 +248,7 @@ async def test_all_pages_of_a_list_are_read(start):
     node = await start(page)
     client = client_of(node.url)
     assert (await client.call_all(LIST_JOBS, JobsQuery(q="w o"))).json == ["a", "b", "c"]
-    assert node.asked[0].query == {"q": "w o", "limit": "100"}
+    assert node.asked[0].query == {"q": "w o", "limit": "1000"}
 
 
 async def test_no_more_items_are_requested_than_wanted(start):
@@ -257,8 +257,8 @@ async def test_no_more_items_are_requested_than_wanted(start):
 
     node = await start(page)
     client = client_of(node.url)
-    assert len((await client.call_all(LIST_JOBS, JobsQuery(), at_most=130)).json) == 130
-    assert [asked.query["limit"] for asked in node.asked] == ["100", "30"]
+    assert len((await client.call_all(LIST_JOBS, JobsQuery(), at_most=1030)).json) == 1030
+    assert [asked.query["limit"] for asked in node.asked] == ["1000", "30"]
 
 
 async def test_an_old_copy_is_remembered_as_such(start):

@@ -1,0 +1,36 @@
+"""The job names with a prefix, from the index of names."""
+
+from itertools import islice, takewhile
+from typing import Final
+
+from croncord.clock.pacing import checkpoint
+from croncord.domain.model import Job
+from croncord.operations.jobs import NamedJob
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees
+from croncord.state.state import ClusterState
+
+_BATCH: Final = 500
+_SUMMARY_CHARACTERS: Final = 200
+
+
+async def names_with_prefix(state: ClusterState, caller: Caller, prefix: str) -> list[NamedJob]:
+    """Return the visible jobs whose names begin with `prefix`, sorted by name."""
+    exact = state.job_named(prefix)
+    found = [_named(exact)] if exact and sees(caller, exact) else []
+    after = prefix
+    while batch := _next_batch(state, prefix, after):
+        found += (_named(job) for job in batch if sees(caller, job))
+        after = batch[-1].name
+        await checkpoint()
+    return found
+
+
+def _next_batch(state: ClusterState, prefix: str, after: str) -> list[Job]:
+    jobs = takewhile(lambda job: job.name.startswith(prefix), state.jobs_by_name(after))
+    return list(islice(jobs, _BATCH))
+
+
+def _named(job: Job) -> NamedJob:
+    summary = job.spec.description[:_SUMMARY_CHARACTERS].partition("\n")[0]
+    return NamedJob(name=job.name, summary=summary)
