@@ -30,6 +30,7 @@ import dkron_rows
 import growth_rows
 import process_rows
 import read_rows
+import search_rows
 import start_rows
 from comparing import Row, Setup, UnavailableError, number_text
 from harness import machine
@@ -41,6 +42,7 @@ GROUPS: dict[str, Callable[[Setup], Iterable[Row]]] = {
     "tab": read_rows.open_job_list,
     "dkron": dkron_rows.beside_dkron,
     "cli": process_rows.commands,
+    "search": search_rows.searches,
     "idle": process_rows.footprints,
     "workflows": growth_rows.workflows,
     "item": growth_rows.item_page,
