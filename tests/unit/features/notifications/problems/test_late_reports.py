@@ -14,7 +14,8 @@ from croncord.domain.runs.record import LogInfo
 from croncord.domain.runs.wait import AwaitedDay
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.notifier import alarms
-from croncord.service.jobs.views import count_states, job_state
+from croncord.service.jobs.search.states import JobStates
+from croncord.service.jobs.views import job_state
 from croncord.service.problems.listing import ProblemList
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.delegations.alerts import LATE_REPORTS
@@ -127,7 +128,9 @@ async def test_silence_is_one_failure_and_one_alert_and_pauses_nothing(world):
     assert (job_state(world.state, job), world.problems(job)) == ("waiting", [])
     assert "Autonomous jobs continue" in world.last_text()
     await world.cut(5)
-    assert count_states(world.state, None) == {job_state(world.state, job): 1} == {"lost": 1}
+    states = JobStates(world.state, {}, shows_problems=False)
+    assert states.counts(None) == {job_state(world.state, job): 1} == {"lost": 1}
+    assert states.having(["lost"], None) == {job.id}
     assert world.counts() == [("lost", 1)]
     assert "n2 has not reported this job since" in world.heard("ops")[-1]
     world.do(PauseJob(at=world.now, by="user:ada", job_id=job.id, paused=True))
