@@ -17,7 +17,6 @@ from croncord.service.implements import implements
 from croncord.service.jobs.views import busy_state
 from croncord.service.lookup import job_ids_by_tag, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.state.failures.reading import failing_job_set, still_failing
 from croncord.state.state import ClusterState
 
 JobIds = AbstractSet[str]
@@ -28,6 +27,7 @@ class TagService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
+        self._failures = services.failures.index
 
     @implements(ops.LIST_TAGS)
     async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:
@@ -50,7 +50,8 @@ class TagService:
     ) -> ops.TagPage:
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
-        by_state = await _worst_first(state, now)
+        await self._failures.refresh()
+        by_state = await _worst_first(state, await self._failures.failing_jobs(now))
         by_kind = await self._state_client.problem_index.jobs_by_kind()
         troubled = set[str]().union(*by_kind.values())
         failing = troubled.union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
@@ -76,16 +77,15 @@ def _relevance(ids: JobIds, failing: JobIds, *, is_selected: bool) -> str:
     return f"{group}{10**9 - len(ids):09}"
 
 
-async def _worst_first(state: ClusterState, now: datetime) -> dict[str, JobIds]:
+async def _worst_first(
+    state: ClusterState, failing: Mapping[RunState, JobIds]
+) -> dict[str, JobIds]:
     """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
     failed = {str(it): set(state.by_last_state[it]) for it in UNSUCCESSFUL_STATES}
     skipped = set(state.by_last_state["skipped"])
-    others = failing_job_set(state) - failed[RunState.FAILED]  # no state is worse
-    async for job_id in paced(others):
-        if job := state.jobs.get(job_id):
-            for failure in still_failing(state, job, now):
-                failed.get(failure.run.state, skipped).add(job_id)
+    for run_state, job_ids in failing.items():
+        failed.get(run_state, skipped).update(job_ids)
     return {
         **{it: ids - state.paused_jobs for it, ids in failed.items()},
         "paused": state.paused_jobs,

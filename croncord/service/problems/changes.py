@@ -1,11 +1,12 @@
 """When a job's problems may have changed. If a kind of problem reads a new table, add it here."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from datetime import datetime
 from typing import Final, NamedTuple
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
+from croncord.service.changed_keys import ChangedKeys
 from croncord.service.problems.kinds import JOB_STATE_KINDS
 from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.state import ClusterState
@@ -16,7 +17,7 @@ class _Table(NamedTuple):
 
     whole: Callable[[ClusterState], object]
     of_job: Callable[[ClusterState, Job], object]
-    by_job: Callable[[ClusterState], Mapping[str, object]] | None = None
+    by_job: Callable[[ClusterState], Mapping[str, Hashable]] | None = None
     """Shows which jobs a change affects. Without it, a change counts for all jobs."""
 
 
@@ -34,8 +35,9 @@ def _last_success(state: ClusterState, job: Job) -> datetime | None:
     return state.result_of(job.id).succeeded_at
 
 
-def _results_by_job(state: ClusterState) -> dict[str, object]:
-    return {it: state.results.stamp(it) for it in state.failures.acknowledged_counts}
+def _results_by_job(state: ClusterState) -> dict[str, Hashable]:
+    stamps = state.results.stamps
+    return {it: stamps[it] for it in state.failures.acknowledged_counts if it in stamps}
 
 
 def _external_runs(state: ClusterState, job: Job) -> int | None:
@@ -43,15 +45,16 @@ def _external_runs(state: ClusterState, job: Job) -> int | None:
     return state.external_runs.digest if job.spec.notify.too_long_seconds else None
 
 
-def _external_runs_by_job(state: ClusterState) -> dict[str, object]:
+def _external_runs_by_job(state: ClusterState) -> dict[str, Hashable]:
     stamp = state.external_runs.stamp
-    return {job_id: [stamp(it.id) for it in urls] for job_id, urls in state.addresses.items()}
+    return {job_id: tuple(stamp(it.id) for it in urls) for job_id, urls in state.addresses.items()}
 
 
 _TABLES: Final = (
     _Table(
         whole=lambda state: state.definitions_stamp,
         of_job=lambda state, job: state.jobs.stamp(job.id),
+        by_job=lambda state: state.jobs.stamps,
     ),
     _Table(
         whole=lambda state: state.notify_settings.digest,
@@ -61,12 +64,12 @@ _TABLES: Final = (
     _Table(
         whole=lambda state: state.failures.digest,
         of_job=lambda state, job: state.failures.job_stamps.get(job.id),
-        by_job=lambda state: state.failures.job_stamps.copy(),
+        by_job=lambda state: state.failures.job_stamps,
     ),
     _Table(
         whole=lambda state: state.watches.digest,
         of_job=lambda state, job: state.watches.stamp(job.id),
-        by_job=lambda state: state.watches.copy_entries(),
+        by_job=lambda state: state.watches.stamps,
     ),
     _Table(whole=lambda state: state.results.digest, of_job=_last_success, by_job=_results_by_job),
     _Table(
@@ -82,7 +85,8 @@ class ProblemChanges:
 
     def __init__(self) -> None:
         self._shared_stamp: object = None
-        self._seen: dict[_Table, tuple[object, Mapping[str, object]]] = {}
+        self._wholes: dict[_Table, object] = {}
+        self._changed_keys = {it: ChangedKeys() for it in _TABLES}
 
     @staticmethod
     def stamp(state: ClusterState, job: Job, now: datetime) -> object:
@@ -105,17 +109,12 @@ class ProblemChanges:
             changed += self._changed_in(state, table)
         return changed
 
-    def _changed_in(self, state: ClusterState, table: _Table) -> Iterator[str]:
-        if table.by_job is None:
-            return
-        old_whole, old = self._seen.get(table, (0, {}))
+    def _changed_in(self, state: ClusterState, table: _Table) -> list[str]:
         whole = table.whole(state)
-        if whole == old_whole:
-            return
-        new = table.by_job(state)
-        self._seen[table] = whole, new
-        yield from (job_id for job_id, stamp in new.items() if old.get(job_id) != stamp)
-        yield from (job_id for job_id in old if job_id not in new)
+        if table.by_job is None or whole == self._wholes.get(table):
+            return []
+        self._wholes[table] = whole
+        return self._changed_keys[table].since_last(table.by_job(state))
 
 
 def _shared_stamp(state: ClusterState, now: datetime) -> object:

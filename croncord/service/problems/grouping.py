@@ -1,22 +1,29 @@
 """Sorts open problems and failures into rows, so that each cause appears once."""
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+from dataclasses import dataclass
+from functools import cached_property
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedDict
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.protocol.ports import RunHistory
 from croncord.scheduler.admission import Admission, Requirements
+from croncord.service.problems.failure_index import OLDEST_FIRST, CurrentFailure
 from croncord.service.problems.kinds import KINDS, OUTAGE_KINDS
 from croncord.service.problems.problem import Problem
-from croncord.service.runs.failures import CurrentFailure
 from croncord.state.state import ClusterState
 
 _NEED_A_NODE: Final = frozenset({"late", "deadline", "no_node"})
 """The kinds that a job gets because its nodes are down."""
 _RANK: Final = {kind: rank for rank, kind in enumerate(KINDS)}
+_BY_NAME: Final = attrgetter("name", "key")
+_Severity = tuple[bool, int, int, float, str, str]
 
 
 @dataclass
@@ -26,15 +33,15 @@ class ProblemRow:
     id: str
     """The key of `lead`, or else the ID of the cause."""
     lead: Problem | None = None
-    failures: list[CurrentFailure] = field(default_factory=list)
+    failures: Sequence[CurrentFailure] = ()
     """Newest first."""
-    consequences: list[Problem] = field(default_factory=list)
+    consequences: Sequence[Problem] = ()
 
     @property
-    def problems(self) -> list[Problem]:
+    def problems(self) -> Sequence[Problem]:
         return [self.lead, *self.consequences] if self.lead else self.consequences
 
-    @property
+    @cached_property
     def is_acknowledged(self) -> bool:
         """Whether all of it is. A new consequence needs attention again."""
         return all(it.acknowledgment for it in self.problems) and all(
@@ -47,49 +54,125 @@ class ProblemRow:
             return True
         return self.lead.is_critical or KINDS[self.lead.kind].verdict == "bad"
 
+    @cached_property
     def job_names(self) -> list[str]:
-        """Return the jobs of its failures and consequences, sorted."""
-        failed = (it.job.name for it in self.failures)
-        return sorted({*failed, *(it.name for it in self.consequences)})
+        """The jobs of its failures and consequences, sorted."""
+        failed = {it.job.spec.name for it in self.failures}
+        return sorted(failed | {it.name for it in self.consequences})
 
 
-async def group_problems(
-    state: ClusterState,
-    history: RunHistory,
-    problems: Sequence[Problem],
-    failures: Sequence[CurrentFailure],
-) -> list[ProblemRow]:
-    """Return the rows, worst first. `failures` stand for the problems of the kind `failure`."""
-    outages = _Outages(state, history, [it for it in problems if it.kind in OUTAGE_KINDS])
-    others = [it for it in problems if it.kind not in (*OUTAGE_KINDS, "failure")]
-    late_heartbeats = {
-        it.job_id: ProblemRow(it.key, it) for it in others if _is_late_heartbeat(state, it)
-    }
-    causes: dict[tuple[str, bool], ProblemRow] = {}
-    of_jobs: dict[tuple[str, bool], ProblemRow] = {}
-    async for failure in paced(failures):
+class RowKey(NamedTuple):
+    id: str
+    is_acknowledged: bool | None = None
+    """A cause has one row in each state. None for a row with a lead."""
+
+
+Placed = list[tuple[RowKey, CurrentFailure | Problem]]
+"""Failures and problems, each with its row. A problem leads the row that has its key."""
+
+
+async def place(
+    outages: "Outages", problems: Sequence[Problem], failures: Sequence[CurrentFailure]
+) -> Placed:
+    """Find the rows for one job, or for the cluster. `failures` stand for the kind `failure`."""
+    late = next((it for it in problems if it.kind == "late"), None)
+    placed: Placed = []
+    newest: dict[bool, RowKey] = {}
+    async for failure in paced(sorted(failures, key=OLDEST_FIRST)):
         is_acknowledged = failure.entry.acknowledgment is not None
         row = outages.row_of_failure(failure)
-        if row is None and failure.run.state is RunState.MISSED:
-            row = late_heartbeats.get(failure.job.id)
-        if row is None:
-            row = causes.setdefault(
-                (failure.cause.id, is_acknowledged), ProblemRow(failure.cause.id)
-            )
-        row.failures.append(failure)
-        of_jobs.setdefault((failure.job.id, is_acknowledged), row)
-    rows = [*outages.rows, *late_heartbeats.values(), *causes.values()]
-    async for problem in paced(others):
-        if _is_late_heartbeat(state, problem):
-            continue
-        row = outages.row_of_problem(problem)
-        if row is None and problem.kind == "late":  # because it fails
-            row = of_jobs.get((problem.job_id, problem.acknowledgment is not None))
-        if row is None:
-            rows.append(ProblemRow(problem.key, problem))
+        if row is None and late and failure.job.spec.heartbeat and _is_missed(failure):
+            row = RowKey(late.key)
+        newest[is_acknowledged] = row or RowKey(failure.cause.id, is_acknowledged)
+        placed.append((newest[is_acknowledged], failure))
+    async for problem in paced(it for it in problems if it.kind != "failure"):
+        row = None
+        if problem.kind not in OUTAGE_KINDS and not _is_late_heartbeat(outages.state, problem):
+            row = outages.row_of_problem(problem)
+            if row is None and problem is late:  # because it fails
+                row = newest.get(problem.acknowledgment is not None)
+        placed.append((row or RowKey(problem.key), problem))
+    return placed
+
+
+def _is_missed(failure: CurrentFailure) -> bool:
+    return failure.run.state is RunState.MISSED
+
+
+class _Members:
+    """The contents of a row, which stay sorted as they change."""
+
+    def __init__(self, row_id: str) -> None:
+        self._id = row_id
+        self._lead: Problem | None = None
+        self._failures: list[CurrentFailure] = []
+        self._consequences: list[Problem] = []
+
+    def add(self, item: CurrentFailure | Problem) -> None:
+        if isinstance(item, CurrentFailure):
+            insort(self._failures, item, key=OLDEST_FIRST)
+        elif item.key == self._id:
+            self._lead = item
         else:
-            row.consequences.append(problem)
-    return sorted(rows, key=_severity)
+            insort(self._consequences, item, key=_BY_NAME)
+
+    def remove(self, item: CurrentFailure | Problem) -> None:
+        if isinstance(item, CurrentFailure):
+            del self._failures[bisect_left(self._failures, OLDEST_FIRST(item), key=OLDEST_FIRST)]
+        elif item.key == self._id:
+            self._lead = None
+        else:
+            del self._consequences[bisect_left(self._consequences, _BY_NAME(item), key=_BY_NAME)]
+
+    def row(self) -> ProblemRow | None:
+        if not (self._lead or self._failures or self._consequences):
+            return None
+        return ProblemRow(self._id, self._lead, self._failures[::-1], self._consequences[:])
+
+
+class Grouping:
+    """The rows of one reader. A change rebuilds only the rows that it touches."""
+
+    def __init__(self) -> None:
+        self._placed: dict[str, Placed] = {}
+        self._members: dict[RowKey, _Members] = {}
+        self._touched: set[RowKey] = set()
+        self._listed: dict[RowKey, tuple[bool, _Severity]] = {}
+        self._rows: dict[bool, SortedDict[_Severity, ProblemRow]] = {
+            is_acknowledged: SortedDict() for is_acknowledged in (False, True)
+        }
+
+    def put(self, subject: str, placed: Placed) -> None:
+        """Replace what a job, or the cluster, contributes."""
+        for key, item in self._placed.pop(subject, ()):
+            self._members[key].remove(item)
+            self._touched.add(key)
+        for key, item in placed:
+            if key not in self._members:
+                self._members[key] = _Members(key.id)
+            self._members[key].add(item)
+            self._touched.add(key)
+        if placed:
+            self._placed[subject] = placed
+
+    async def rows(self, *, acknowledged: bool) -> list[ProblemRow]:
+        """Return the rows in that state, worst first."""
+        async for key in paced([*self._touched]):
+            self._rebuild(key)
+            self._touched.remove(key)
+        return [*map(self._rows[acknowledged].__getitem__, self._rows[acknowledged])]
+
+    def _rebuild(self, key: RowKey) -> None:
+        if listed := self._listed.pop(key, None):
+            was_acknowledged, severity = listed
+            del self._rows[was_acknowledged][severity]
+        row = self._members[key].row()
+        if row is None:
+            del self._members[key]
+            return
+        severity = _severity(row)
+        self._listed[key] = row.is_acknowledged, severity
+        self._rows[row.is_acknowledged][severity] = row
 
 
 def outages_of_problems(rows: Iterable[ProblemRow]) -> dict[str, str]:
@@ -110,33 +193,30 @@ def _is_late_heartbeat(state: ClusterState, problem: Problem) -> bool:
     return job is not None and job.spec.heartbeat
 
 
-def _severity(row: ProblemRow) -> tuple[bool, int, int, str]:
-    """Failures sort by their number of jobs, and otherwise stay newest first."""
-    if row.lead is None:
-        return False, len(_RANK), -len({it.job.id for it in row.failures}), ""
-    return not row.is_bad, _RANK[row.lead.kind], 0, row.lead.name
+def _severity(row: ProblemRow) -> _Severity:
+    """Failures sort by their number of jobs, and then newest first."""
+    if row.lead:
+        return not row.is_bad, _RANK[row.lead.kind], 0, 0, row.lead.name, row.id
+    jobs = len({it.job.id for it in row.failures})
+    return False, len(_RANK), -jobs, -row.failures[0].at.timestamp(), "", row.id
 
 
-class _Outages:
+class Outages:
     """Finds the node whose outage explains a failure or a job's problem."""
 
     def __init__(self, state: ClusterState, history: RunHistory, down: Iterable[Problem]) -> None:
-        self._state, self._history = state, history
+        self.state, self._history = state, history
         self._admission = Admission.from_reports(state)
-        self.rows: list[ProblemRow] = []
-        self._by_node: dict[str, ProblemRow] = {}
-        for problem in down:
-            self.rows.append(row := ProblemRow(problem.key, problem))
-            self._by_node |= dict.fromkeys(problem.nodes, row)
+        self._by_node = {node: RowKey(it.key) for it in down for node in it.nodes}
 
-    def row_of_failure(self, failure: CurrentFailure) -> ProblemRow | None:
-        if not self.rows:
+    def row_of_failure(self, failure: CurrentFailure) -> RowKey | None:
+        if not self._by_node:
             return None
         return next(filter(None, map(self._by_node.get, self._lacked(failure))), None)
 
-    def row_of_problem(self, problem: Problem) -> ProblemRow | None:
-        job = self._state.jobs.get(problem.job_id)
-        if not self.rows or job is None:
+    def row_of_problem(self, problem: Problem) -> RowKey | None:
+        job = self.state.jobs.get(problem.job_id)
+        if not self._by_node or job is None:
             return None
         nodes = self._eligible(job) if problem.kind in _NEED_A_NODE else problem.nodes
         if nodes and all(it in self._by_node for it in nodes):
@@ -153,12 +233,12 @@ class _Outages:
         if run.target:
             return [run.target]
         if run.state is RunState.LOST:
-            record = self._state.run(run.id) or self._history.get(run.id)
+            record = self.state.run(run.id) or self._history.get(run.id)
             return [record.node] if record and record.node else []
         return self._eligible(failure.job)
 
     def _eligible(self, job: Job) -> Sequence[str]:
         """Return the nodes that can run the job, or else those that it names and that are gone."""
-        nodes = self._admission.eligible(Requirements.of(self._state, job))
-        gone = [it for it in job.spec.target.nodes if it not in self._state.nodes]
+        nodes = self._admission.eligible(Requirements.of(self.state, job))
+        gone = [it for it in job.spec.target.nodes if it not in self.state.nodes]
         return [it.name for it in nodes] or gone

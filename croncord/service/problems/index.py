@@ -39,6 +39,8 @@ class ProblemIndex:
         self._now = now
         self._groups: dict[Group, dict[str, Problem]] = {it: {} for it in GROUPS}
         self._by_job: dict[str, list[Problem]] = {}
+        self.stamps: dict[str, object] = {}
+        """By job ID, an object that is replaced whenever `of_job` changes."""
         self._changed: OrderedDict[str, None] = OrderedDict()
         self._changes = ProblemChanges()
 
@@ -58,12 +60,19 @@ class ProblemIndex:
             group: [*jobs.values()] if ids is None else [jobs[it] for it in jobs if it in ids]
             for group, jobs in self._groups.items()
         }
+        for problem in self.of_cluster(caller, tags):
+            found[_group(problem)].append(problem)
+        return {group: problems for group, problems in found.items() if problems}
+
+    def of_cluster(self, caller: Caller | None, tags: Collection[str]) -> list[Problem]:
+        """Return the part of `visible` that `of_job` lacks."""
+        state, found = self._replica.state, []
         for problem in self._source.of_cluster(state, self._now()):
             redact = KINDS[problem.kind].redact
             seen = redact(state, caller, problem) if caller and redact else problem
             if seen and (not seen.job_id or {*tags} <= {*tags_of(state, seen.job_id)}):
-                found[_group(seen)].append(seen)
-        return {group: problems for group, problems in found.items() if problems}
+                found.append(seen)
+        return found
 
     def of_job(self, job_id: str) -> Sequence[Problem]:
         """Return the job's problems as of the last `refresh`."""
@@ -83,7 +92,9 @@ class ProblemIndex:
             """Return the jobs that may have a problem now, and those that had one."""
             return (*self._source.job_ids(state), *self._by_job)
 
-        self._changed |= dict.fromkeys(self._changes.changed_jobs(state, self._now(), all_jobs))
+        for job_id in self._changes.changed_jobs(state, self._now(), all_jobs):
+            if job_id in self._by_job or self._source.may_have(state, job_id):
+                self._changed[job_id] = None
 
     def _examine(self, limit: int) -> None:
         state, now = self._replica.state, self._now()
@@ -91,14 +102,15 @@ class ProblemIndex:
             job_id, _none = self._changed.popitem(last=False)
             job = state.jobs.get(job_id)
             found = self._source.of_job(state, job, now) if job else []
-            if found is self._by_job.get(job_id):
+            if found == self._by_job.get(job_id):
                 continue
+            self.stamps.pop(job_id, None)
             for it in self._by_job.pop(job_id, ()):
                 del self._groups[_group(it)][job_id]
             for it in found:
                 self._groups[_group(it)][job_id] = it
             if found:
-                self._by_job[job_id] = found
+                self._by_job[job_id], self.stamps[job_id] = found, object()
 
 
 def _group(problem: Problem) -> Group:

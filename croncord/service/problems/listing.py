@@ -5,6 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.service.problems.changes import ProblemChanges
@@ -29,6 +30,14 @@ class ProblemList:
         for job_id in self._of_jobs.keys() - found.keys():
             del self._of_jobs[job_id]
         return [it for it in found if it in state.jobs]
+
+    @staticmethod
+    def may_have(state: ClusterState, job_id: str) -> bool:
+        """Return False only for a job that `job_ids` would leave out."""
+        if not state.has(Rule.OPEN_FAILURES):
+            return True
+        tables = state.failures.counts, state.watches.stamps, state.paused_jobs
+        return any(job_id in it for it in tables)
 
     def of_job(self, state: ClusterState, job: Job, now: datetime) -> list[Problem]:
         """Return the problems with the job's runs. That of its adoption is in `of_cluster`."""

@@ -1,27 +1,22 @@
 """The rows of the problem list, and their count, which the header of every page shows."""
 
 import asyncio
-from collections.abc import Hashable, Sequence
-from contextvars import Context
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
-from croncord.domain.runs.failure_cause import unknown_cause
+from croncord.clock.pacing import paced
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees_all, visibility_key
-from croncord.service.problems.grouping import ProblemRow, group_problems
-from croncord.service.problems.index import Problems
+from croncord.service.auth.visibility import sees, visibility_key
+from croncord.service.changed_keys import ChangedKeys
+from croncord.service.problems.failure_index import CurrentFailure
+from croncord.service.problems.grouping import Grouping, Outages, Placed, ProblemRow, place
 from croncord.service.problems.kinds import OUTAGE_KINDS
-from croncord.service.runs.failures import CurrentFailure
-from croncord.state.failures.reading import failing_job_set
-from croncord.state.state import ClusterState
+from croncord.service.problems.problem import Problem
 
-MANY_FAILURES: Final = 2000
-LAG_SECONDS: Final = 10
-"""With `MANY_FAILURES`, the header's count may be this old."""
-_FAILURE_BYTES: Final = 200
-_PROBLEM_BYTES: Final = 600
+_JOB_BYTES: Final = 500
+_CLUSTER: Final = ""
+"""Stands for a job ID where the problems of the cluster are grouped."""
 
 
 class RowCount(NamedTuple):
@@ -46,92 +41,118 @@ class Rows(NamedTuple):
         return next((it for it in (*first, *second) if it.id == row_id), None)
 
 
-class _Grouped(NamedTuple):
-    rows: Rows
-    history_revision: object
-    """None unless a cause is unknown. Its run record may still arrive."""
+class _Selection(NamedTuple):
+    caller: Caller
+    tags: tuple[str, ...]
+    job_id: str
+
+
+class _Reader:
+    """The rows of the callers who see the same, and what has changed since they last asked."""
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self.grouping = Grouping()
+        self.rows: Rows | None = None
+        self.of_cluster: list[Problem] = []
+        self.with_acknowledgment: set[str] = set()
+        """The subjects that have an acknowledged problem."""
+        self.changed: set[str] = set()
+        self.changed_failures, self.changed_problems = ChangedKeys(), ChangedKeys()
+
+    def put(self, subject: str, problems: Sequence[Problem], placed: Placed) -> None:
+        self.grouping.put(subject, placed)
+        self.with_acknowledgment.discard(subject)
+        if any(it.acknowledgment for it in problems):
+            self.with_acknowledgment.add(subject)
+        self.changed.remove(subject)
 
 
 class ProblemRows:
-    """Reads this node's copy of the state, and groups again only after a change."""
+    """Reads this node's copy of the state, and groups only the jobs that have changed."""
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._failures = services.failures
+        self._problems = services.state_client.problem_index
+        self._failures = services.failures.index
         self._history = services.run_history
         self._cache = services.cache
 
     async def count(self, caller: Caller) -> RowCount:
-        if len(self._state_client.state.failures) <= MANY_FAILURES:
-            return (await self.of(caller)).counted
-        key = ("problem count", _reader(caller))
-        period = self._state_client.clock.monotonic() // LAG_SECONDS
-        found: RowCount | None = self._cache.find(key, period)
-        if found is None:
-            found = (await self.of(caller)).counted
-            self._cache.put(key, period, found, 0)
-        return found
+        return (await self.of(caller)).counted
 
     async def of(self, caller: Caller, tags: tuple[str, ...] = (), job_id: str = "") -> Rows:
         """Return the caller's rows. Tags exclude only jobs; a job excludes all that it is not in."""
-        index = self._state_client.problem_index
-        await index.refresh()
-        state, found = self._state_client.state, index.visible(caller, tags)
-        key = ("problem rows", _reader(caller), tags, job_id)
-        stamp = (found, _stamp(state, caller, found))
-        task: asyncio.Task[_Grouped] | None = self._cache.find(key, stamp)
-        if task is None or (task.done() and self._is_outdated(task)):
-            # Requests share the task, so it gets the context of none of them.
-            task = asyncio.create_task(self._group(caller, found, tags, job_id), context=Context())
-            problems = sum(map(len, found.values()))
-            size = _FAILURE_BYTES * len(state.failures) + _PROBLEM_BYTES * problems
-            self._cache.put(key, stamp, task, size)
-        return (await asyncio.shield(task)).rows
-
-    def _is_outdated(self, task: "asyncio.Task[_Grouped]") -> bool:
-        if task.cancelled() or task.exception():
-            return True
-        revision = task.result().history_revision
-        return revision is not None and revision != self._history.revision()
-
-    async def _group(
-        self, caller: Caller, found: Problems, tags: tuple[str, ...], job_id: str
-    ) -> _Grouped:
-        revision = self._history.revision()
-        failures = await self._failures.current(caller, tags, job=job_id, stale=True)
-        problems = [it for group in found.values() for it in group]
+        caller.require("viewer")
+        await self._problems.refresh()
+        await self._failures.refresh()
+        of_cluster = self._problems.of_cluster(caller, tags)
         if job_id:
-            problems = [it for it in problems if it.job_id == job_id or it.kind in OUTAGE_KINDS]
-        rows = await group_problems(self._state_client.state, self._history, problems, failures)
-        if job_id:
-            rows = [it for it in rows if it.failures or any(p.job_id for p in it.problems)]
-        open_rows = [it for it in rows if not it.is_acknowledged]
-        acknowledged = [it for it in rows if it.is_acknowledged]
-        counted = RowCount(
-            open=len(open_rows),
-            acknowledged=len(acknowledged) if any(it.acknowledgment for it in problems) else 0,
-            is_bad=any(it.is_bad for it in open_rows),
-        )
-        is_complete = not any(map(_lacks_record, failures))
-        return _Grouped(Rows(open_rows, acknowledged, counted), None if is_complete else revision)
+            of_cluster = [it for it in of_cluster if it.job_id == job_id or it.kind in OUTAGE_KINDS]
+        wanted = _Selection(caller, tags, job_id)
+        reader = self._reader(wanted, [it for it in of_cluster if it.kind in OUTAGE_KINDS])
+        async with reader.lock:
+            await self._regroup(reader, wanted, of_cluster)
+            if reader.rows is None:
+                reader.rows = await _rows(reader, is_of_job=bool(job_id))
+            return reader.rows
+
+    def _reader(self, wanted: _Selection, down: Sequence[Problem]) -> _Reader:
+        """Start from nothing after a change that can move the failures of any job."""
+        state, (caller, tags, job_id) = self._state_client.state, wanted
+        key = "problem rows", visibility_key(caller), caller.role, caller.scopes, tags, job_id
+        outages = (down, state.nodes.digest, state.secrets.digest) if down else None
+        definitions = self._failures.depends_on_other_jobs(caller) and state.definitions_stamp
+        stamp = outages, definitions
+        reader: _Reader = self._cache.find(key, stamp) or _Reader()
+        # A larger value would not be cached, and then every page would group all failures.
+        size = min(_JOB_BYTES * len(self._problems.stamps), self._cache.bytes_max // 5)
+        self._cache.put(key, stamp, reader, size)
+        return reader
+
+    async def _regroup(
+        self, reader: _Reader, wanted: _Selection, of_cluster: list[Problem]
+    ) -> None:
+        reader.changed.update(reader.changed_failures.since_last(self._failures.stamps))
+        reader.changed.update(reader.changed_problems.since_last(self._problems.stamps))
+        if of_cluster != reader.of_cluster:
+            reader.of_cluster = of_cluster
+            reader.changed.add(_CLUSTER)
+        if not reader.changed:
+            return
+        reader.rows = None
+        down = (it for it in of_cluster if it.kind in OUTAGE_KINDS)
+        outages = Outages(self._state_client.state, self._history, down)
+        async for subject in paced(sorted(reader.changed)):
+            problems: Sequence[Problem] = ()
+            failures: Sequence[CurrentFailure] = ()
+            if subject == _CLUSTER:
+                problems = of_cluster
+            elif self._is_wanted(wanted, subject):
+                problems = self._problems.of_job(subject)
+                failures = await self._failures.of_job(wanted.caller, subject)
+            reader.put(subject, problems, await place(outages, problems, failures))
+
+    def _is_wanted(self, wanted: _Selection, job_id: str) -> bool:
+        job = self._state_client.state.jobs.get(job_id)
+        if job is None or wanted.job_id not in ("", job_id):
+            return False
+        return sees(wanted.caller, job) and {*wanted.tags} <= {*job.spec.tags}
 
 
-def _reader(caller: Caller) -> Hashable:
-    """Keep the cache entries of callers apart, since each sees other problems."""
-    return visibility_key(caller), caller.role, caller.scopes
+async def _rows(reader: _Reader, *, is_of_job: bool) -> Rows:
+    open_rows = await reader.grouping.rows(acknowledged=False)
+    acknowledged = await reader.grouping.rows(acknowledged=True)
+    if is_of_job:
+        open_rows, acknowledged = _with_jobs(open_rows), _with_jobs(acknowledged)
+    counted = RowCount(
+        open=len(open_rows),
+        acknowledged=len(acknowledged) if reader.with_acknowledgment else 0,
+        is_bad=bool(open_rows) and open_rows[0].is_bad,
+    )
+    return Rows(open_rows, acknowledged, counted)
 
 
-def _stamp(state: ClusterState, caller: Caller, found: Problems) -> object:
-    """Return a stamp of the failures, jobs and nodes that the rows depend on."""
-    if not state.has(Rule.OPEN_FAILURES):
-        return state.digest()
-    # Other jobs decide what a limited caller may know of a cause, and which nodes a job needs.
-    if not sees_all(caller) or any(it.kind in OUTAGE_KINDS for it in found):
-        return state.failures.digest, state.definitions_stamp, state.nodes.digest
-    late = [it.job_id for group in found if group.kind == "late" for it in found[group]]
-    return state.failures.digest, [*map(state.jobs.get, (*failing_job_set(state), *late))]
-
-
-def _lacks_record(failure: CurrentFailure) -> bool:
-    cause = failure.cause
-    return not cause.message and cause == unknown_cause(failure.job.id, failure.run.state)
+def _with_jobs(rows: Sequence[ProblemRow]) -> list[ProblemRow]:
+    """Leave out the outages that do not affect the job."""
+    return [it for it in rows if it.failures or any(p.job_id for p in it.problems)]

@@ -2,6 +2,7 @@
 
 from datetime import datetime
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from croncord.domain.health import HealthCheck
@@ -49,7 +50,8 @@ def counts_by_kind(found: Problems) -> tuple[ProblemCount, ...]:
     for (name, _), problems in found.items():
         if name in counts:
             continue
-        kind, first = KINDS[name], min(problems, key=lambda it: (not it.is_critical, it.name))
+        critical = [it for it in problems if it.is_critical]
+        kind, first = KINDS[name], min(critical or problems, key=attrgetter("name"))
         total, acknowledged = count(found, name), count(found, name, acknowledged=True)
         message = f"{first.name} {first.summary}"
         message += f" (and {total - 1} more like it)" if total > 1 else ""

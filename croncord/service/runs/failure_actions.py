@@ -18,7 +18,7 @@ from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.service.runs.failures import CurrentFailure
+from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.runs.reruns import has_lost_its_node
 from croncord.service.state_client import has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade

@@ -1,96 +1,40 @@
 """Open failures, and their groups by cause."""
 
-from collections.abc import Collection, Sequence
-from datetime import datetime
-from functools import partial
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
 
-from croncord.clock import to_milliseconds
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, describe_failures
-from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.reasons import lost_cause, reason_words
-from croncord.domain.runs.failure_cause import Cause, unknown_cause
-from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import status
-from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
-from croncord.service.auth.visibility import sees_all
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run, masked_cause
-from croncord.service.runs.workflows import run_record
+from croncord.service.problems.failure_index import OLDEST_FIRST, CurrentFailure, FailureIndex
+from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run
 from croncord.service.state_client import StateClient
 from croncord.state.failures.giving_up import is_given_up, would_give_up
-from croncord.state.failures.reading import failures_of, jobs_with_failures
-from croncord.state.state import ClusterState
+from croncord.state.failures.reading import failing_job_set
+from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.text.format import plural
 from croncord.text.timestamps import iso_or_none, iso_utc
 
-_CAUSE_BYTES: Final = 400
-_FAILURE_BYTES: Final = 900
-_CACHED_MAX: Final = 12_000
-"""More failures would displace their causes from the cache, which cost more to read."""
-
-
-class CurrentFailure(NamedTuple):
-    job: Job
-    entry: OpenFailure
-    cause: Cause
-    at: datetime
-
-    @property
-    def run(self) -> RunEntry:
-        return self.entry.run
-
-    def matches(self, group: str, *, acknowledged: bool) -> bool:
-        is_acknowledged = self.entry.acknowledgment is not None
-        return group in ("", self.cause.id) and is_acknowledged == acknowledged
-
-    def active_rerun(self, state: ClusterState) -> str | None:
-        """Return the ID of the queued or running run that repeats this one."""
-        failed = self.run
-        for run in state.runs_of_job(self.job.id):
-            is_same_step = (run.flow_id, run.inherited.lane) == (failed.flow, failed.lane)
-            is_same_share = run.target == failed.target and self.entry.work.item in ("", run.item)
-            if run.rerun_of == failed.id or (is_same_step and is_same_share):
-                return run.id
-        return None
-
-
-def _with_stop_causes(found: Sequence[CurrentFailure]) -> list[CurrentFailure]:
-    """List the runs that a stopped rollout has skipped with the newest failure of that rollout."""
-    causes = {
-        it.entry.group: it
-        for it in sorted(found, key=lambda it: it.at)
-        if it.entry.group and status(it.run).broke != "no"
-    }
-    return [
-        it._replace(cause=first.cause, at=first.at)
-        if _was_stopped(it) and (first := causes.get(it.entry.group))
-        else it
-        for it in found
-    ]
-
-
-def _was_stopped(failure: CurrentFailure) -> bool:
-    return status(failure.run).group == "stopped"
+_ROUTINE_BYTES: Final = 100
 
 
 class FailureService:
-    """Lists failures. Their causes are cached, so that a refresh reads only new run records."""
-
     def __init__(self, state_client: StateClient, run_history: RunHistory) -> None:
         self._state_client = state_client
         self._run_history = run_history
+        self.index = FailureIndex(state_client, run_history)
 
     @implements(ops.LIST_FAILURES)
     async def list(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailurePage:
@@ -116,32 +60,25 @@ class FailureService:
         caller.require("viewer")
         state = await self._state_client.read(stale=stale)
         job_ids = job_ids_with_tags(state, caller, values_of(tags))
-        wanted = [find_job(state, caller, job).id] if job else list(jobs_with_failures(state))
+        wanted = {find_job(state, caller, job).id} if job else set(failing_job_set(state))
+        await self.index.refresh()
         found: list[CurrentFailure] = []
-        async for job_id in paced(wanted):
-            if (job_ids is None or job_id in job_ids) and (failing := state.jobs.get(job_id)):
-                found += await self._of_job(state, caller, failing)
-        return sorted(found, key=lambda it: (it.at, not _was_stopped(it), it.run.id), reverse=True)
+        async for job_id in paced(wanted if job_ids is None else wanted & job_ids):
+            found += await self.index.of_job(caller, job_id)
+        return sorted(found, key=OLDEST_FIRST, reverse=True)
 
-    async def _of_job(
-        self, state: ClusterState, caller: Caller, job: Job
-    ) -> Sequence[CurrentFailure]:
-        # What a limited caller may know of a cause also depends on other jobs.
-        is_cached = sees_all(caller) and len(state.failures) <= _CACHED_MAX
-        changes = state.failures.job_stamps.get(job.id) if is_cached else None
-        cache, key, stamp = self._state_client.cache, ("failures", job.id), (changes, job)
-        found: Sequence[CurrentFailure] | None = cache.find(key, stamp)
-        if found is None:
-            found = _with_stop_causes(
-                [
-                    CurrentFailure(job, it, self._cause(caller, it), to_milliseconds(it.failed_at))
-                    async for it in paced(failures_of(state, job))
-                ]
-            )
-            # A missing run record may still arrive.
-            if changes and all(cache.find(("cause", it.run.id), it.run.state) for it in found):
-                cache.put(key, stamp, found, _FAILURE_BYTES * len(found))
-        return found
+    async def gives_up(self, failures: Iterable[CurrentFailure]) -> bool:
+        """Whether `would_give_up` is true of any. Usually it is of none, so that is cached."""
+        state, now = self._state_client.state, self._state_client.now()
+        tables = state.nodes.digest, PAUSE_DETAILS.of(state).digest
+        stamp = state.level, state.definitions_stamp, tables, now.timestamp() // 60
+        size = _ROUTINE_BYTES * len(state.failures)
+        routine = self._state_client.cache.get(("routine failures",), stamp, set[str], size)
+        async for it in paced([it.entry for it in failures if it.entry.run.id not in routine]):
+            if would_give_up(state, it, now):
+                return True
+            routine.add(it.run.id)
+        return False
 
     async def grouped(
         self, caller: Caller, found: Collection[CurrentFailure], query: ops.FailuresQuery
@@ -160,7 +97,6 @@ class FailureService:
         jobs = len({it.job.id for it in members})
         state = members[0].run.state.replace("_", " ")
         tag_sets = {it.job.spec.tags for it in members}
-        now = self._state_client.now()
         return ops.FailureGroup(
             id=members[0].cause.id,
             summary=describe_failures([it.entry for it in members]) if jobs == 1 else state,
@@ -168,14 +104,14 @@ class FailureService:
             runs=len(members),
             since=iso_utc(min(it.entry.since for it in members)),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
-            gives_up=any(would_give_up(self._state_client.state, it.entry, now) for it in members),
+            gives_up=await self.gives_up(members),
             failures=[
                 self._view(caller, it) async for it in paced(members[: ops.FAILURES_IN_GROUP])
             ],
         )
 
     def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
-        job, entry, cause, _ = failure
+        job, entry, cause = failure.job, failure.entry, failure.cause
         run, acknowledgment = entry.run, entry.acknowledgment
         state = self._state_client.state
         return ops.FailureView(
@@ -206,7 +142,8 @@ class FailureService:
 
     async def error_text(self, caller: Caller, job: Job, run_id: str) -> str:
         """Return why one of a job's open failures happened; empty if that is unknown."""
-        for it in await self._of_job(self._state_client.state, caller, job):
+        await self.index.refresh()
+        for it in await self.index.of_job(caller, job.id):
             if it.run.id == run_id:
                 code = it.run.exit_code
                 ending = f"exit code {code}" if code else reason_words(it.run.reason)
@@ -253,27 +190,3 @@ class FailureService:
         if run:
             return ""
         return "The run record was deleted with its inputs. Start a new run, or acknowledge this."
-
-    def _cause(self, caller: Caller, failure: OpenFailure) -> Cause:
-        state, entry = self._state_client.state, failure.run
-        if failure.is_overflow:  # its runs can have any cause
-            return unknown_cause(failure.key, entry.state)
-        try:
-            # The state is the stamp, because a late result corrects a lost run.
-            cause, may_name_upstream = self._state_client.cache.get(
-                ("cause", entry.id), entry.state, partial(self._read_cause, entry.id), _CAUSE_BYTES
-            )
-            if may_name_upstream and not sees_all(caller):
-                run = run_record(state, self._run_history, entry.id)
-                cause = masked_cause(
-                    self._mask(run), redact_run(state, self._run_history, caller, run)
-                )
-        except NotFound:
-            return unknown_cause(failure.job_id, entry.state)
-        return cause
-
-    def _read_cause(self, run_id: str) -> tuple[Cause, bool]:
-        state = self._state_client.state
-        run = run_record(state, self._run_history, run_id)
-        cause = masked_cause(self._mask(run), run)
-        return cause, run.reason is Reason.START_FAILED and bool(run.upstream)

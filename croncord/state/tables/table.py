@@ -34,6 +34,11 @@ class BaseTable(MutableMapping[str, V]):
         """128-bit digest of all entries."""
         return (self._unsorted or self._sorted).sum
 
+    @property
+    def stamps(self) -> Mapping[str, int]:
+        """The `stamp` of each key. It changes with the table."""
+        return self._sorted.hashes
+
     def stamp(self, key: str) -> int | None:
         """Return the hash of an entry, which tells readers that it changed without decoding it."""
         return self._sorted.hashes.get(key)

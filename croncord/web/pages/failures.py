@@ -16,12 +16,11 @@ from croncord.operations.problems import ProblemsQuery, report_effect, rerun_job
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.pauses import end_time
 from croncord.service.lookup import find_job
+from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.problems.problem import Problem
 from croncord.service.problems.rows import ProblemRows
 from croncord.service.problems.service import ProblemService, may_acknowledge, occurrence_of
 from croncord.service.runs.failure_actions import FailureActions
-from croncord.service.runs.failures import CurrentFailure
-from croncord.state.failures.giving_up import would_give_up
 from croncord.web import auth
 from croncord.web.format import count, stamp
 from croncord.web.forms import form_of
@@ -149,10 +148,9 @@ class FailurePages:
         failures = await self._unacknowledged(caller, wanted, in_row)
         if not _selects(wanted) or not (failures or in_row.problems):
             return no_longer_listed(given)
-        state, now = services.replica.state, services.clock.now()
         subject = Subject(
             _names(in_row.problems, [it.job.name for it in failures]),
-            gives_up=any(would_give_up(state, it.entry, now) for it in failures),
+            gives_up=await services.failures.gives_up(failures),
             has_failures=bool(failures),
         )
         return await acknowledgment_page(self._frame, request, subject, given, error)

@@ -8,7 +8,6 @@ from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
-from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -27,9 +26,10 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.timeline import TimelineService
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
-from croncord.service.problems.rows import ProblemRows, RowCount, Rows
+from croncord.service.problems.rows import ProblemRows, RowCount
 from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.totals import job_name, last_failed_run
+from croncord.state.failures.reading import failing_job_set, has_succeeded_since
 from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.format import count, instant
@@ -109,7 +109,7 @@ class Overview:
             "first_steps": None if tags else steps,
             **await self._active(caller, tags, job_ids),
             "upcoming": await self._upcoming(caller, tags),
-            **await self._last_day(caller, tags, rows, self._frame.choices(request).zone),
+            **await self._last_day(caller, tags, self._frame.choices(request).zone),
         }
         return await self._frame.page(request, "overview.html", context)
 
@@ -158,19 +158,15 @@ class Overview:
         seldom = [(job, None) for job in coming.seldom[: _UPCOMING - len(often)]]
         return sorted((*often, *seldom), key=lambda it: it[0].at)
 
-    async def _last_day(
-        self, caller: Caller, tags: tuple[str, ...], rows: Rows, zone: str
-    ) -> dict[str, Any]:
+    async def _last_day(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
         services, timeline = self._services, self._services.get(TimelineService)
         past = await timeline.last_day(caller, tags)
         steps = [(step.at, step.states) for step in past.steps]
         totals: Counter[str] = Counter()
         for _, states in steps:
             totals.update(states)
-        listed: set[str] = set()
-        async for row in paced((*rows.open, *rows.acknowledged)):
-            listed.update(it.job.id for it in row.failures)
-            listed.update(it.job_id for it in row.problems if it.kind == "late")
+        late = (await services.state_client.problem_index.jobs_by_kind())["late"]
+        listed = late.union(failing_job_set(services.replica.state))
         failed = await timeline.failed_jobs(caller, tags)
         others = {job_id: it for job_id, it in failed.items() if job_id not in listed}
         return {
@@ -232,8 +228,8 @@ def _why_closed(state: ClusterState, failures: Failures) -> _Closed:
     job = state.jobs.get(failures.job_id)
     if job is None:
         return _Closed.DELETED
-    success = state.result_of(job.id).succeeded_at
-    if job.spec.heartbeat and not (success and success >= failures.total.last_failure_at):
+    failed_at = failures.total.last_failure_at
+    if job.spec.heartbeat and not has_succeeded_since(state, job.id, failed_at):
         return _Closed.MISSED_PINGS
     return _Closed.RECOVERED if _has_recovered(state, failures) else _Closed.IN_GROUPS
 

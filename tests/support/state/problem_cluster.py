@@ -9,7 +9,7 @@ from croncord.domain.auth.credentials import Token
 from croncord.domain.notifications.model import Channel
 from croncord.domain.notifications.text import headline, text
 from croncord.features.notifications.problems.findings import Findings
-from croncord.features.notifications.problems.reporter import Report
+from croncord.features.notifications.problems.reporter import Progress, Report
 from croncord.service.problems.listing import ProblemList
 from croncord.state.apply import apply
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
@@ -34,6 +34,11 @@ def used_token(now, *, name="ci", age=345, left=20, idle=0):
     )
 
 
+def _effects(commands):
+    fields = ("messages", "reported", "taken_over", "seen", "outdated", "alerts", "closed")
+    return {(it, repr(part)) for it in fields for one in commands for part in getattr(one, it)}
+
+
 class ProblemCluster(AlertCluster):
     """Channels accept what is due, except for those in `rejecting`."""
 
@@ -41,7 +46,7 @@ class ProblemCluster(AlertCluster):
         super().__init__()
         self.received = defaultdict(list)
         self.rejecting = set()
-        self.findings = Findings(ProblemList(), self._record_of)
+        self._start_reporter()
         for name, kind in (("chat", "slack"), ("team", "email"), ("pager", "pagerduty")):
             self.channel(name, kind)
         self.configure(channels=("chat", "ops", "pager"))
@@ -52,7 +57,7 @@ class ProblemCluster(AlertCluster):
         self.rows += outcome.rows
         return outcome
 
-    def _record_of(self, run_id):
+    def record_of(self, run_id):
         return next((it for it in reversed(self.rows) if it.id == run_id), None)
 
     def channel(self, name, kind, **fields):
@@ -77,17 +82,30 @@ class ProblemCluster(AlertCluster):
 
     def restart(self):
         super().restart()
-        self.findings = Findings(ProblemList(), self._record_of)
+        self._start_reporter()
+
+    def _start_reporter(self):
+        self.findings = Findings(ProblemList(), self.record_of)
+        self._running = Findings(ProblemList(), self.record_of), Progress()
 
     async def planned(self):
+        """Return the commands of a comparison of everything."""
         report = Report(self.state, self.findings, self.now)
         return await report.commands(term=self.term, by="node:n1")
+
+    async def _planned_from_changes(self):
+        findings, progress = self._running
+        report = Report(self.state, findings, self.now, progress)
+        commands = await report.commands(term=self.term, by="node:n1")
+        differences = _effects(commands) ^ _effects(await self.planned())
+        assert not differences, differences
+        return commands
 
     async def report(self):
         """Do what the leader does, and return the new headlines in the chat."""
         known = len(self.received["chat"])
         self.look()
-        for command in await self.planned():
+        for command in await self._planned_from_changes():
             assert self.do(command).refusal is None
         self.deliver()
         return self.heard("chat")[known:] if len(self.received["chat"]) > known else []

@@ -28,6 +28,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import state_words
 from croncord.features.notifications.problems.needed_nodes import NeededNodes, names_job
+from croncord.features.notifications.problems.scope import Scope
 from croncord.service.problems.kinds import AWAITED_KIND, KINDS, end_summary, nodes_problem
 from croncord.service.problems.listing import ProblemList
 from croncord.service.problems.masking import (
@@ -95,26 +96,33 @@ class Finding(NamedTuple):
 
 
 class Findings:
-    """Caches the causes, which are in the run records."""
+    """Keeps the findings between comparisons, and the causes, which are in the run records."""
 
     def __init__(self, problems: ProblemList, record_of: Callable[[str], Run | None]) -> None:
         self._problems = problems
         self._record_of = record_of
         self._causes: dict[str, tuple[object, Cause]] = {}
+        self.current: dict[str, Finding] = {}
+        """By key, each as of the last `find` that had it in scope."""
+
+    def of_cluster(self, state: ClusterState, now: datetime) -> list[Problem]:
+        return [*self._problems.of_cluster(state, now)]
 
     async def find(
-        self, state: ClusterState, alerts: Mapping[str, Notification], now: datetime
+        self, state: ClusterState, alerts: Mapping[str, Notification], now: datetime, scope: Scope
     ) -> dict[str, Finding]:
-        """Return the findings by key. `alerts` is a copy of `NEW_ALERTS` from before the call."""
-        listed = {it.key: it for it in self._problems.of_cluster(state, now)}
-        async for job_id in paced(self._problems.job_ids(state)):
+        """Return the findings in scope. `alerts` is a copy of `NEW_ALERTS` from before the call."""
+        listed, job_ids = {}, scope.job_ids
+        if job_ids is None:
+            listed = {it.key: it for it in self.of_cluster(state, now)}
+            job_ids = self._problems.job_ids(state)
+        async for job_id in paced(job_ids):
             if job := state.jobs.get(job_id):
                 listed |= {it.key: it for it in self._problems.of_job(state, job, now)}
         over = {key: _from_alert(key, it) for key, it in alerts.items() if key not in listed}
         problems = {
             key: self._with_cause(state, it) async for key, it in paced((listed | over).items())
         }
-        self._causes = {key: it for key, it in self._causes.items() if key in listed}
         needed = NeededNodes(state)
         node_alerts = {
             it.job_id: needed.alert_of(it.job_id)
@@ -135,6 +143,11 @@ class Findings:
                 is_named_by_node=it.kind == "failure" and names_job(state, node_alert, job),
                 late_failures=self._late_failures(state, alerts.get(key)),
             )
+        for key in [*self.current] if scope.job_ids is None else scope.keys():
+            if key not in listed:
+                self.current.pop(key, None)
+                self._causes.pop(key, None)
+        self.current |= found
         return found
 
     def _late_failures(

@@ -23,6 +23,7 @@ from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.errors import ScheduleError
 from croncord.features.notifications.problems.findings import Finding, Findings, is_of_whole_host
+from croncord.features.notifications.problems.scope import EVERYTHING, Scope
 from croncord.service.problems.kinds import end_summary
 from croncord.service.problems.of_jobs import has_alert_of_its_own
 from croncord.service.problems.problem import Problem, channel_alert
@@ -104,6 +105,8 @@ async def missing_alerts(
     findings: Findings,
     space: QueueSpace,
     now: datetime,
+    *,
+    scope: Scope,
 ) -> list[MissedAlert]:
     """Return an event for each open problem that is routed to a channel which lacks it."""
     standing = {problem_key(it): it for it in standing_alerts(state, now)}
@@ -118,7 +121,7 @@ async def missing_alerts(
             others = _others_of_host(problem, listed)
             alert = replace(alert, at=now, open_since=it.since, other_problems=others)
             gaps.fill(problem.key, channels, alert)
-    for job, due in _unlisted_drops(state):
+    for job, due in _unlisted_drops(state, scope):
         key = f"failure/{job.id}"
         if channels := gaps.lacking(key, channels_of(job, state.notify_rule)):
             gaps.fill(key, channels, _drop_alert(state, job, due, now))
@@ -132,9 +135,9 @@ def _others_of_host(problem: Problem, listed: Mapping[str, Finding]) -> tuple[st
     return tuple(key for key in same if key != problem.key)
 
 
-def _unlisted_drops(state: ClusterState) -> Iterator[tuple[Job, datetime]]:
+def _unlisted_drops(state: ClusterState, scope: Scope) -> Iterator[tuple[Job, datetime]]:
     """Yield the jobs that want the alert of a run which was dropped without a failure."""
-    for job_id in state.watches:
+    for job_id in state.watches if scope.job_ids is None else scope.job_ids:
         due, job = dropped_without_failure(state, job_id), state.jobs.get(job_id)
         if due is None or job is None or job_id in LATE_REPORTS.of(state):
             continue
@@ -236,12 +239,17 @@ def closed_alerts(
 
 
 def missing_ends(
-    state: ClusterState, listed: Container[str], space: QueueSpace, now: datetime
+    state: ClusterState,
+    listed: Container[str],
+    space: QueueSpace,
+    now: datetime,
+    *,
+    scope: Scope = EVERYTHING,
 ) -> Iterator[ProblemMessage]:
     """Yield an event for each received alert that has ended without one, as in a mute."""
     ended = {
         key: it
-        for key, it in INCIDENTS.of(state).items()
+        for key, it in scope.entries(INCIDENTS.of(state), state.channels).items()
         if has_ended(state, it, now) and not (it.cluster_problem and problem_key(it) in listed)
     }
     if not ended:

@@ -5,6 +5,7 @@ import logging
 from collections import defaultdict
 from collections.abc import Mapping
 from datetime import datetime
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -18,6 +19,7 @@ from croncord.domain.runs.record import run_id
 from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.problems import messages, missing_events, news, timing
 from croncord.features.notifications.problems.findings import Finding, Findings, has_healed_itself
+from croncord.features.notifications.problems.scope import EVERYTHING, Changes
 from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.state.delegations.alerts import LATE_REPORTS
 from croncord.state.notifications.node_alerts import unreported_nodes
@@ -37,30 +39,59 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 5.0
 
 
+class Progress:
+    """What one comparison leaves to the next. Discard it unless all of the commands have applied."""
+
+    def __init__(self) -> None:
+        self.changes = Changes()
+        self.rows: dict[str, timing.ChannelRows] = {}
+        """By channel."""
+        self.full_channels: list[str] = []
+        """Those that may lack events for which their queues had no room."""
+
+
 class Report:
     """One comparison of the open problems with what the channels have heard."""
 
-    def __init__(self, state: ClusterState, findings: Findings, now: datetime) -> None:
+    def __init__(
+        self,
+        state: ClusterState,
+        findings: Findings,
+        now: datetime,
+        progress: Progress | None = None,
+    ) -> None:
+        """With `progress` from an earlier comparison, it covers only what has changed since."""
         self._state, self._findings, self._now = state, findings, now
+        self._progress = progress or Progress()
+        self._scope = self._progress.changes.scope(state, findings.of_cluster(state, now), now)
+        if self._has_room_again():
+            self._scope = EVERYTHING
         self._found: Mapping[str, Finding] = {}
+        """The findings in scope."""
         self._parts: list[tuple[str, object]] = []
         """Entries for the fields of `ReportProblems`. If only the first apply, nothing is lost."""
 
+    def _has_room_again(self) -> bool:
+        full = self._progress.full_channels
+        return bool(full) and not all(map(missing_events.QueueSpace(self._state).is_full, full))
+
     async def commands(self, *, term: int, by: str) -> list[ReportProblems]:
-        state = self._state
-        alerts = NEW_ALERTS.of(state).copy_entries()
-        acknowledged = ACKNOWLEDGED.of(state).copy_entries()
+        state, scope = self._state, self._scope
+        alerts = scope.entries(NEW_ALERTS.of(state))
+        acknowledged = scope.entries(ACKNOWLEDGED.of(state))
         rows: dict[str, dict[str, Reported]] = {
             name: {} for name in state.channels if gets_changes(state, name)
         }
-        async for key, row in paced(REPORTED.of(state).copy_entries().items()):
+        reported = scope.entries(REPORTED.of(state), state.channels)
+        alerted = scope.entries(ALERTED.of(state), state.channels)
+        async for key, row in paced(reported.items()):
             rows.setdefault(key.partition("/")[0], {})[row.problem.key] = row
-        alerted = ALERTED.of(state).copy_entries()
         if state.channels or acknowledged:
-            self._found = await self._findings.find(state, alerts, self._now)
-        for channel, known in rows.items():
-            await self._report_to(channel, known)
-        await self._add_missing_events(alerted)
+            self._found = await self._findings.find(state, alerts, self._now, scope)
+        for channel in dict.fromkeys((*rows, *self._progress.rows)):
+            await self._report_to(channel, rows.get(channel, {}))
+        if scope.job_ids is None or scope.job_ids:
+            await self._add_missing_events(alerted)
         self._parts += [("seen", (key, it.at)) for key, it in alerts.items()]
         for key, it in acknowledged.items():
             if key not in self._found or self._found[key].problem.acknowledgment is None:
@@ -69,15 +100,19 @@ class Report:
 
     async def _add_missing_events(self, alerted: Mapping[str, datetime]) -> None:
         """`alerted` is a copy of `ALERTED` from before the problems were listed."""
-        state, now, space = self._state, self._now, missing_events.QueueSpace(self._state)
+        state, now, scope = self._state, self._now, self._scope
+        space = missing_events.QueueSpace(state)
         listed = {key: it for key, it in self._found.items() if not it.is_over}
         if state.has(Rule.DERIVED_ALERTS):
-            alerts = await missing_events.missing_alerts(state, listed, self._findings, space, now)
+            alerts = await missing_events.missing_alerts(
+                state, listed, self._findings, space, now, scope=scope
+            )
             self._parts += [("alerts", it) for it in alerts]
             closed = missing_events.closed_alerts(state, alerted, listed, now)
             self._parts += [("closed", it) for it in closed]
-        ends = missing_events.missing_ends(state, listed, space, now)
+        ends = missing_events.missing_ends(state, listed, space, now, scope=scope)
         self._parts += [("messages", it) for it in ends]
+        self._progress.full_channels = [*filter(space.is_full, state.channels)]
 
     async def _split(self) -> list[dict[str, Any]]:
         commands: list[defaultdict[str, list[object]]] = []
@@ -91,26 +126,39 @@ class Report:
         return [{field: tuple(entries) for field, entries in it.items()} for it in commands]
 
     async def _report_to(self, channel: str, known: Mapping[str, Reported]) -> None:
-        state, rows, taken_over = self._state, {}, []
+        state, taken_over = self._state, []
+        heard = self._progress.rows.setdefault(channel, timing.ChannelRows())
         is_listening = channel in state.channels and gets_changes(state, channel)
-        async for key in paced(keys := {**known, **self._found}.keys()):
+        keys = dict.fromkeys((*known, *self._found))
+        in_scope = [*heard.rows] if self._scope.job_ids is None else self._scope.keys()
+        for key in [it for it in in_scope if it not in keys and it in heard.rows]:
+            heard.put(key, None, is_named=False)
+        async for key in paced(keys):
             row, found = known.get(key), self._found.get(key)
             if found and is_listening and (incident := self._incident(channel, found)):
                 row = row or news.after_sending(news.new_row(found, self._now), self._now)
                 taken_over.append(incident)
             is_wanted = is_listening and found is not None and channel in found.channels
-            if row := self._compare(row, found, is_wanted=is_wanted):
-                rows[key] = row
-        expects = bool(unreported_nodes(state))
-        named = {key for key, it in self._found.items() if it.is_named_by_node}
-        for batch in timing.due_batches(
-            rows.values(), state.deliveries, self._now, named=named, expects_node_alert=expects
-        ):
-            rows |= await self._send(channel, batch)
+            row = self._compare(row, found, is_wanted=is_wanted)
+            heard.put(key, row, is_named=found is not None and found.is_named_by_node)
+        for batch in self._due_batches(heard):
+            for key, row in (await self._send(channel, batch)).items():
+                heard.put(key, row, is_named=key in heard.named)
+                keys[key] = None
         async for key in paced(keys):
-            if rows.get(key) != known.get(key):
-                self._parts.append(("reported", (f"{channel}/{key}", rows.get(key))))
+            if heard.rows.get(key) != known.get(key):
+                self._parts.append(("reported", (f"{channel}/{key}", heard.rows.get(key))))
         self._parts += [("taken_over", it) for it in taken_over]
+
+    def _due_batches(self, heard: timing.ChannelRows) -> list[timing.Batch]:
+        due = partial(
+            timing.due_batches,
+            queued=self._state.deliveries,
+            now=self._now,
+            named=heard.named,
+            expects_node_alert=bool(unreported_nodes(self._state)),
+        )
+        return due(heard.rows.values()) if due(heard.sample()) else []
 
     def _incident(self, channel: str, found: Finding) -> str:
         """Return the problem's key in `INCIDENTS`, from before an upgrade or a change of style."""
@@ -157,7 +205,7 @@ class Report:
         """Add a message, and return its rows as they are afterward."""
         state, now, rows = self._state, self._now, messages.in_order(batch.rows)
         first = rows[0].problem
-        found, alert = self._found.get(first.key), None
+        found, alert = self._findings.current.get(first.key), None
         if found is not None and (alert := self._findings.alert_for(state, found, now)):
             alert = messages.with_routed_jobs(state, channel, alert)
         message = ProblemMessage(
@@ -189,6 +237,7 @@ class ProblemReporter:
         self._wakeup = asyncio.Event()
         self._term = 0
         self._failures = 0
+        self._progress = Progress()
 
     async def run(self) -> None:
         unsubscribe = self._replica.subscribe(self._on_applied)
@@ -221,10 +270,10 @@ class ProblemReporter:
             return
         if self._term != term:
             await self._replica.barrier()
-            self._term = term
+            self._term, self._progress = term, Progress()
         state, began = self._replica.state, self._clock.monotonic()
         self._failures = len(state.failures)
-        report = Report(state, self._findings, to_milliseconds(self._clock.now()))
+        report = Report(state, self._findings, to_milliseconds(self._clock.now()), self._progress)
         commands = await report.commands(term=term, by=self._by)
         took = self._clock.monotonic() - began
         for command in commands:

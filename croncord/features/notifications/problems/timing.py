@@ -1,7 +1,7 @@
 """Decides which of a channel's news are due, and which of them share a message. Pure."""
 
 from collections import defaultdict
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Collection, Container, Hashable, Iterable
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
@@ -121,6 +121,56 @@ class _Group:
         if row.problem.status == "ended":
             return self.name == OUTAGE or is_node_alert(self.name)
         return self.has_known_node and not _is_node(row)
+
+
+class _Timing(NamedTuple):
+    """All that the rules above read of a row to decide whether anything is due."""
+
+    group: str
+    is_waiting: bool
+    rest: Hashable
+
+
+def _timing_of(row: Reported, *, is_named: bool) -> _Timing:
+    it = row.problem
+    problem = it.key.partition("/")[0], it.status, it.ended_at is None, has_unheard_cause(row)
+    times = row.waits_since, row.announced_at, row.sent_at
+    rest = problem, times, row.heard, row.is_quiet, row.delivery, row.was_in_update, is_named
+    return _Timing(row.group, row.waits_since is not None, rest)
+
+
+class ChannelRows:
+    """A channel's rows by the keys of their problems. In an incident, most have the same timing."""
+
+    def __init__(self) -> None:
+        self.rows: dict[str, Reported] = {}
+        self.named: set[str] = set()
+        """The keys of the problems whose jobs are named in the alert about their node."""
+        self._timings: dict[str, _Timing] = {}
+        self._alike: dict[_Timing, dict[str, Reported]] = {}
+
+    def put(self, key: str, row: Reported | None, *, is_named: bool) -> None:
+        if row is self.rows.get(key) and is_named == (key in self.named):
+            return
+        self.named.discard(key)
+        if old := self._timings.pop(key, None):
+            del self._alike[old][key]
+            if not self._alike[old]:
+                del self._alike[old]
+        if row is None:
+            self.rows.pop(key, None)
+            return
+        self.rows[key], self._timings[key] = row, _timing_of(row, is_named=is_named)
+        self._alike.setdefault(self._timings[key], {})[key] = row
+        if is_named:
+            self.named.add(key)
+
+    def sample(self) -> list[Reported]:
+        """Return a few rows for which a message is due whenever one is due for all."""
+        waiting = {it.group for it in self._alike if it.is_waiting}
+        # Where nothing waits, the rules treat all groups alike.
+        chosen = {it if it.group in waiting else it.rest: rows for it, rows in self._alike.items()}
+        return [next(iter(it.values())) for it in chosen.values()]
 
 
 def due_batches(

@@ -13,9 +13,9 @@ from croncord.operations.failures import FailureView
 from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
+from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.problems.grouping import ProblemRow
 from croncord.service.problems.notified import NotificationStatus, Notified
-from croncord.service.runs.failures import CurrentFailure
 from croncord.service.runs.views import run_view
 from croncord.service.services import Services
 from croncord.state.failures.reading import is_failing
@@ -71,7 +71,8 @@ async def details_of(
         line = view.message or wording.failure_line(view)
         is_blocked = view.rerun or services.failures.cannot_rerun(it.entry, is_by_id=True)
         may_rerun = views.may_change(it) and not is_blocked
-        members.append(Member(view, line, may_rerun, may_acknowledge, views.gives_up([it])))
+        gives_up = await services.failures.gives_up([it])
+        members.append(Member(view, line, may_rerun, may_acknowledge, gives_up))
     newest = row.failures[:_EXAMINED]
     step = next((it for it in newest if it.job.spec.after or state.jobs_after(it.job.name)), None)
     step_run = _run(services, caller, step.run.id) if step else None

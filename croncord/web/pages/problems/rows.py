@@ -1,31 +1,35 @@
 """What `problem_list.html` shows of each row, and what the row's buttons select."""
 
 from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from datetime import datetime
 from functools import cached_property
+from operator import attrgetter
 from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status_style import look
 from croncord.operations.failures import FailuresQuery, FailureView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import may_be_reported
+from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.problems.grouping import ProblemRow
 from croncord.service.problems.kinds import AWAITED_KIND, KINDS, label_of
 from croncord.service.problems.problem import Problem
 from croncord.service.problems.rows import Rows
 from croncord.service.problems.service import may_acknowledge, occurrence_of
-from croncord.service.runs.failures import CurrentFailure
-from croncord.state.failures.giving_up import is_given_up, would_give_up
+from croncord.state.failures.giving_up import is_given_up
 from croncord.state.notifications.outbox import is_muted
 from croncord.text.timestamps import iso_utc
 from croncord.web.pages.problems import wording
 from croncord.web.query import address, job_path
 
 _FOLDED_MAX: Final = 5
+_SINCE: Final = attrgetter("entry.since")
 Fields = Mapping[str, str | Sequence[str]]
 
 
@@ -110,7 +114,6 @@ class RowViews:
     def __init__(self, services: Services, caller: Caller, filters: Filters) -> None:
         self._services, self._caller, self._filters = services, caller, filters
         self._state, self._now = services.replica.state, services.clock.now()
-        self._rights: dict[tuple[str, ...], bool] = {}
 
     async def listing(self, shown: Sequence[ProblemRow], rows: Rows | None) -> ProblemList:
         """Return these rows, and below them the acknowledged ones of `rows`."""
@@ -125,17 +128,13 @@ class RowViews:
 
     async def view(self, row: ProblemRow, by: Literal["row", "group"] = "row") -> RowView:
         """`by` is the parameter that selects it."""
-        is_acknowledged, names = row.is_acknowledged, row.job_names()
-        mine = [
-            it
-            async for it in paced(row.failures)
-            if it.matches("", acknowledged=is_acknowledged) and self.may_change(it)
-        ]
+        is_acknowledged, names = row.is_acknowledged, row.job_names
+        mine = self._changeable(row.failures, is_acknowledged=is_acknowledged)
         fields = {**self._filters.fields, by: row.id, "acknowledged": "true" * is_acknowledged}
         details_path = address("/problems" if by == "row" else "/failures", fields)
         job = self._only_job(row, names)
         headline, remarks = await self._describe(row, names, job, details_path)
-        active = {it.run.id: run_id for it in mine if (run_id := self._active_rerun(it))}
+        active = await self._active_reruns(mine)
         return RowView(
             id=f"{'acknowledged' if is_acknowledged else 'problem'}-{row.id}",
             name=row.lead.name if row.lead else wording.list_names(names),
@@ -148,14 +147,14 @@ class RowViews:
             is_muted=job is not None and is_muted(self._state, job),
             run_id=row.lead.run_id if row.lead else row.failures[0].run.id,
             rerun_id=next(iter(active.values()), ""),
-            reruns=self._count_reruns([it for it in mine if it.run.id not in active]),
-            has_lost_runs=any(it.run.state == "lost" for it in mine),
+            reruns=self._count_reruns([it for it in mine if it.entry.run.id not in active]),
+            has_lost_runs=RunState.LOST in {it.entry.run.state for it in mine},
             job_action=KINDS[row.lead.kind].action if row.lead else "",
             selection=_selection(row, fields),
             may_acknowledge=self._may_acknowledge(row, mine, is_acknowledged=is_acknowledged),
-            gives_up=not is_acknowledged and self.gives_up(mine),
+            gives_up=not is_acknowledged and await self._services.failures.gives_up(mine),
             acknowledged=self._acknowledged(row) if is_acknowledged else None,
-            acknowledged_failures=sum(it.entry.acknowledgment is not None for it in row.failures),
+            acknowledged_failures=len([it for it in row.failures if it.entry.acknowledgment]),
         )
 
     async def _describe(
@@ -172,14 +171,27 @@ class RowViews:
         page = await self._services.failures.grouped(self._caller, [failure], query)
         return page.items[0].failures[0]
 
-    def gives_up(self, failures: Sequence[CurrentFailure]) -> bool:
-        return any(would_give_up(self._state, it.entry, self._now) for it in failures)
-
     def may_change(self, failure: CurrentFailure) -> bool:
-        tags = failure.job.spec.tags
-        if tags not in self._rights:
-            self._rights[tags] = self._caller.may_job("run", tags)
-        return self._rights[tags]
+        return self._caller.may_job("run", failure.job.spec.tags)
+
+    def _changeable(
+        self, failures: Sequence[CurrentFailure], *, is_acknowledged: bool
+    ) -> list[CurrentFailure]:
+        alike = [it for it in failures if (it.entry.acknowledgment is not None) == is_acknowledged]
+        if (job_ids := self._changeable_jobs) is None:
+            return alike
+        return [it for it in alike if it.job.id in job_ids]
+
+    @cached_property
+    def _changeable_jobs(self) -> AbstractSet[str] | None:
+        """None stands for all jobs."""
+        if self._caller.may_job("run", ()):
+            return None
+        # A grant covers a job by any one of its tags.
+        tags = {tag for grant in self._caller.grants for tag in grant.tags}
+        return self._state.tagged.with_any(
+            frozenset(it for it in tags if self._caller.may_job("run", [it]))
+        )
 
     def _may_acknowledge(
         self, row: ProblemRow, mine: Sequence[CurrentFailure], *, is_acknowledged: bool
@@ -198,7 +210,7 @@ class RowViews:
         title, line = wording.problem_text(lead)
         if lead.kind == "nodes":
             line = wording.outage_line(row, self._state, self._services.replica.status())
-        elif lead.kind == AWAITED_KIND and (affected := row.job_names()):
+        elif lead.kind == AWAITED_KIND and (affected := row.job_names):
             line = f"This affects {wording.list_names(affected)}. {line}"
         icon, tone = ("failed", "bad") if row.is_bad else ("warning", "warn")
         return Headline(icon, tone, label_of(lead), title, lead.path, line)
@@ -207,16 +219,20 @@ class RowViews:
     def _active_jobs(self) -> set[str]:
         return {it.job_id for it in self._state.open_runs.values()}
 
-    def _active_rerun(self, failure: CurrentFailure) -> str | None:
-        return failure.active_rerun(self._state) if failure.job.id in self._active_jobs else None
+    async def _active_reruns(self, failures: Sequence[CurrentFailure]) -> dict[str, str]:
+        """Return the IDs of the queued and running reruns, by those of the failed runs."""
+        jobs = self._active_jobs
+        return {
+            it.run.id: run_id
+            async for it in paced([it for it in failures if it.job.id in jobs])
+            if (run_id := it.active_rerun(self._state))
+        }
 
     def _count_reruns(self, failures: Sequence[CurrentFailure]) -> int:
         """Read run records only until one is found that can be repeated."""
-        possible = [
-            it.entry
-            for it in failures
-            if not (it.job.spec.heartbeat or may_be_reported(self._state, it.entry))
-        ]
+        possible = [it.entry for it in failures if not it.job.spec.heartbeat]
+        if self._state.delegations or self._state.failures.silent_counts:
+            possible = [it for it in possible if not may_be_reported(self._state, it)]
         return 0 if all(map(self._services.failures.cannot_rerun, possible)) else len(possible)
 
     def _acknowledged(self, row: ProblemRow) -> Acknowledged | None:
@@ -247,7 +263,7 @@ def _remarks(row: ProblemRow, first: FailureView) -> list[str]:
 
 
 def _since(row: ProblemRow) -> str:
-    since = row.lead.since if row.lead else min(it.entry.since for it in row.failures)
+    since = row.lead.since if row.lead else min(map(_SINCE, row.failures))
     return iso_utc(since) if since else ""
 
 
@@ -255,6 +271,6 @@ def _selection(row: ProblemRow, fields: Fields) -> Selection:
     """Select the row as it is on the page, without what joins it later."""
     if row.lead and not (row.failures or row.consequences):
         return Selection("/problems", {"key": row.lead.key, "occurrence": occurrence_of(row.lead)})
-    until = iso_utc(max(it.at for it in row.failures)) if row.failures else ""
+    until = iso_utc(row.failures[0].at) if row.failures else ""
     occurrence = occurrence_of(*row.problems) if row.problems else ""
     return Selection("/failures", {**fields, "until": until, "occurrence": occurrence})

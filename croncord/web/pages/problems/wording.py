@@ -8,9 +8,9 @@ from croncord.domain.jobs.failures import describe_failures, worst_failure
 from croncord.domain.reasons import reason_words
 from croncord.domain.runs.status import state_words
 from croncord.operations.failures import FailureView
+from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.problems.grouping import ProblemRow
 from croncord.service.problems.problem import Problem
-from croncord.service.runs.failures import CurrentFailure
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
 from croncord.text.format import series
@@ -36,7 +36,7 @@ def list_names(names: Sequence[str]) -> str:
 
 
 def row_name(row: ProblemRow) -> str:
-    return row.lead.name if row.lead else list_names(row.job_names())
+    return row.lead.name if row.lead else list_names(row.job_names)
 
 
 def failure_title(failures: Sequence[CurrentFailure], names: Sequence[str]) -> str:
@@ -77,7 +77,7 @@ def problem_text(problem: Problem) -> tuple[str, str]:
 
 def outage_line(row: ProblemRow, state: ClusterState, status: ReplicaStatus) -> str:
     """Say what it means that a node is down."""
-    affected = row.job_names()
+    affected = row.job_names
     parts = [f"This affects {list_names(affected)}."] if affected else []
     if not status.has_quorum:
         return " ".join(parts)

@@ -2,7 +2,6 @@
 
 from typing import NamedTuple
 
-from croncord.clock.pacing import paced
 from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
@@ -19,11 +18,12 @@ class SameError(NamedTuple):
 async def same_error(services: Services, caller: Caller, run: Run) -> SameError | None:
     if run.state not in BROKEN_STATES or run.trigger == "trial":
         return None
-    cause = cause_of(run).id
-    failures = await services.failures.current(caller, (), stale=True)
-    same = [it async for it in paced(failures) if it.cause.id == cause]
-    others = {it.job.id for it in same} - {run.job_id}
+    cause, index = cause_of(run).id, services.failures.index
+    await index.refresh()
+    unacknowledged = await index.jobs_with_cause(caller, cause, acknowledged=False)
+    others = unacknowledged | await index.jobs_with_cause(caller, cause, acknowledged=True)
+    others.discard(run.job_id)
     if not others:
         return None
-    acknowledged = "true" if all(it.entry.acknowledgment for it in same) else None
+    acknowledged = None if unacknowledged else "true"
     return SameError(len(others), address("/failures", {}, group=cause, acknowledged=acknowledged))

@@ -184,29 +184,14 @@ async def test_the_header_groups_again_only_after_a_change(backend, page_client)
     await page_client.sign_in()
     await fail(backend, "crm")
     await backend.job("fine")
-    with mock.patch.object(
-        problem_rows, "group_problems", wraps=problem_rows.group_problems
-    ) as grouped:
-        await page_client.text("/runs")
+    await page_client.text("/runs")
+    with mock.patch.object(problem_rows, "place", wraps=problem_rows.place) as grouped:
         await backend.ran("fine")
         await backend.services.jobs.patch(ADMIN, "fine", {"owner": "ops"})
         for path in ("/jobs", "/pulse", "/"):
             assert 'data-problems="1"' in await page_client.text(path)
-        assert grouped.call_count == 1
+        assert grouped.call_count == 0
         await backend.services.jobs.patch(ADMIN, "crm", {"name": "sales"})
         assert rows(await page_client.text("/"))[0].startswith("sales failed")
         await backend.services.jobs.delete(ADMIN, "sales")
         assert 'data-problems="0"' in await page_client.text("/pulse")
-
-
-async def test_with_many_failures_the_header_lags_but_not_beside_the_list(
-    backend, page_client, monkeypatch
-):
-    monkeypatch.setattr(problem_rows, "MANY_FAILURES", 0)
-    await fail(backend, "crm")
-    await page_client.sign_in()
-    await fail(backend, "dump", error="disk full")
-    assert counts(await page_client.text("/runs")) == (1, 1)
-    assert counts(await page_client.text("/problems")) == (2, 2)
-    await backend.clock.advance(problem_rows.LAG_SECONDS)
-    assert 'data-problems="2"' in await page_client.text("/pulse")
