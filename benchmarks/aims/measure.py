@@ -27,6 +27,7 @@ sys.path += [
 
 # Found by the line above.
 import dkron_rows
+import first_run_rows
 import growth_rows
 import process_rows
 import read_rows
@@ -49,6 +50,7 @@ GROUPS: dict[str, Callable[[Setup], Iterable[Row]]] = {
     "files": growth_rows.file_waits,
     "every-node": growth_rows.every_node,
     "git": growth_rows.commits,
+    "first-run": first_run_rows.first_runs,
     "distant": start_rows.distant_nodes,
     "burst": start_rows.burst,
 }
