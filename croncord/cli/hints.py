@@ -5,11 +5,12 @@ A hint names only what the command has, and a guess at the meaning must fit the 
 
 import argparse
 import contextlib
-import difflib
 import io
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
+
+from croncord.text.spelling import close_matches
 
 ParserOf = Callable[[str], argparse.ArgumentParser]
 """Returns a parser for the command lines that begin with this noun."""
@@ -234,7 +235,7 @@ def _by_spelling(word: str, known: Collection[str]) -> list[str]:
     word = word.lower()
     found = sorted((it for it in known if len(word) > 1 and it.startswith(word)), key=len)
     found += [it for it in known if sorted(it) == sorted(word)]
-    found += difflib.get_close_matches(word, known, cutoff=_SIMILARITY_MIN)
+    found += close_matches(word, known, cutoff=_SIMILARITY_MIN)
     # The opposite of a word is spelled almost like it.
     return [it for it in found if not any(word == no + it or it == no + word for no in _NEGATIONS)]
 

@@ -14,7 +14,6 @@ import logging
 from collections import deque
 from collections.abc import Collection, Sequence
 from datetime import datetime, timedelta
-from statistics import median_low
 from typing import Final, Protocol
 
 import msgspec
@@ -81,13 +80,18 @@ def judge(
         previous_votes = is_new + len(_near(kept, others))
     elsewhere = max((_near(other, others) for other in others), key=len, default=[])
     if len(elsewhere) > max(system_votes, previous_votes):
-        return Verdict(median_low(elsewhere), is_of_machine=False)
+        return Verdict(_median(elsewhere), is_of_machine=False)
     if system_votes > previous_votes:
         return Verdict(system_origin, is_of_machine=True)
     sides = _near(kept, others)
     if is_new or not sides:
         return Verdict(kept, is_of_machine=False, is_settled=bool(sides))
-    return Verdict(median_low(sides), is_of_machine=False)
+    return Verdict(_median(sides), is_of_machine=False)
+
+
+def _median(times: Sequence[datetime]) -> datetime:
+    """Return the lower median, without `statistics`, which a worker would have to load."""
+    return sorted(times)[(len(times) - 1) // 2]
 
 
 def _near(origin: datetime, others: Sequence[datetime]) -> list[datetime]:

@@ -5,7 +5,6 @@ module walks the same annotations, so both accept the same input. Output include
 the defaults that are omitted on disk.
 """
 
-import difflib
 import json
 import types
 import typing
@@ -32,6 +31,7 @@ from croncord.domain.model import (
 from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
 from croncord.text.parsing import parse_list
+from croncord.text.spelling import close_matches
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -162,7 +162,7 @@ def _unknown(name: str, known: Sequence[str]) -> str:
     close = (
         [it for it in known if it in (word, _SYNONYMS.get(word))]
         or [it for it in known if len(word) > 2 and it.startswith(word)]
-        or difflib.get_close_matches(word, known, n=1)
+        or close_matches(word, known, n=1)
     )
     return "unknown field" + (f"; did you mean {close[0]}?" if close else "")
 

@@ -1,7 +1,6 @@
 """Schedule compiler for all kinds of expression."""
 
 import contextlib
-import difflib
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
@@ -34,6 +33,7 @@ from croncord.text.schedule_syntax import (
     is_extended,
     period_seconds,
 )
+from croncord.text.spelling import close_matches
 
 _WORDS = (*ALIASES, "@every", "@at", "@manual", "@after-end", "@oncalendar", "@rrule")
 _STRIP_CHARACTERS = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
@@ -140,7 +140,7 @@ def _unknown_word(word: str, rest: str) -> ScheduleError:
         )
     if word in _WORDS:
         return ScheduleError(f"{word} takes no argument; remove {rest!r}")
-    close = difflib.get_close_matches(word[:32], _WORDS, n=1)
+    close = close_matches(word[:32], _WORDS, n=1)
     known = f"did you mean {close[0]}?" if close else f"use one of {', '.join(_WORDS)}"
     return ScheduleError(f"{word!r} is not a known schedule; {known}")
 

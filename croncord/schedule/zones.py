@@ -3,7 +3,6 @@
 Instants are Unix seconds; "wall" values are instant + offset.
 """
 
-import difflib
 import re
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
@@ -21,6 +20,7 @@ from croncord.schedule.zone_files import (
     newer_host_release,
     parse_zone,
 )
+from croncord.text.spelling import close_matches, similarity
 
 DAY = 86400
 UTC_NAMES: Final = frozenset({"UTC", "Etc/UTC"})
@@ -176,12 +176,12 @@ def _closest(name: str) -> list[str]:
         by_city.setdefault(n.rsplit("/", 1)[-1].lower(), []).append(n)
     found = [n for city in _like(wanted.rsplit("/", 1)[-1], by_city) for n in by_city[city]]
     found += [by_name[n] for n in _like(wanted, by_name)]
-    found.sort(key=lambda n: -difflib.SequenceMatcher(None, n.lower(), wanted).ratio())
+    found.sort(key=lambda n: -similarity(n.lower(), wanted))
     return list(dict.fromkeys(found))[:3]
 
 
 def _like(word: str, among: dict[str, str] | dict[str, list[str]]) -> list[str]:
-    return difflib.get_close_matches(word, among, n=3, cutoff=0.8)
+    return close_matches(word, among, n=3, cutoff=0.8)
 
 
 class OffsetInterval(NamedTuple):

@@ -171,6 +171,7 @@ def test_a_worker_loads_neither_the_scanner_nor_the_importers():
     code = "import sys, croncord.daemon.worker; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     features = ("croncord.features.discovery.", "croncord.features.imports.")
+    assert {"difflib", "statistics"}.isdisjoint(modules)
     loaded = {it for it in modules if it.startswith(features)}
     assert {it.removeprefix(features[0]) for it in loaded} == {
         *("host_process", "host"),  # of the latter, only its paths
