@@ -20,7 +20,15 @@ from croncord.service.state_client import (
     read_note,
 )
 from croncord.web import auth, errors
-from croncord.web.app_keys import SERVICES, SITE, has_disconnected, is_api, is_public, path_for_logs
+from croncord.web.app_keys import (
+    SERVICES,
+    SITE,
+    has_disconnected,
+    is_api,
+    is_public,
+    is_refresh,
+    path_for_logs,
+)
 from croncord.web.forms import (
     ANONYMOUS_LIMIT,
     NO_FILES_LIMIT,
@@ -40,6 +48,10 @@ _NOTE: web.RequestKey[ReadNote] = web.RequestKey("read_note", ReadNote)
 _DENIED = frozenset({401, 403, 429})
 _QUIET = ("/healthz", "/readyz", "/metrics", "/static/", "/internal/")
 """Paths that machines poll frequently. Successful requests are logged at debug level."""
+_PAGE_FEEDS = frozenset({"/pulse", "/live", "/runs/{run}/output", "/runs/{run}/tail"})
+"""The routes from which only the scripts of an open page read."""
+_PAGE_TYPES = frozenset({"text/html", "application/json"})
+"""The content types of a page, and of its changed parts."""
 
 CONTENT_SECURITY_POLICY = (
     "default-src 'none'; script-src 'self'; worker-src 'self'; style-src 'self'; img-src 'self'; "
@@ -76,10 +88,10 @@ def observe(count: RequestCounter) -> Middleware:
         token = read_note.set(note)
         address = caller_address.set(auth.address_of(request))
         left = has_caller_left.set(partial(has_disconnected, request))
-        status = 500
+        status, is_page = 500, False
         try:
             response = await handler(request)
-            status = response.status
+            status, is_page = response.status, _is_page(response)
             if status in _DENIED:
                 _log_denied(request, status)
         except web.HTTPException as error:  # a redirect is raised, not returned
@@ -96,7 +108,7 @@ def observe(count: RequestCounter) -> Middleware:
             has_caller_left.reset(left)
             stream_ended(request)
             count(request.method, request.path, status)
-            quiet = request.path.startswith(_QUIET) and status < 400
+            quiet = status < 400 and _is_poll(request, is_page=is_page)
             _log.log(
                 logging.DEBUG if quiet else logging.INFO,
                 "%s %s %d %.0f ms %s %s",
@@ -109,6 +121,26 @@ def observe(count: RequestCounter) -> Middleware:
             )
 
     return middleware
+
+
+def _is_page(response: web.StreamResponse) -> bool:
+    is_download = "Content-Disposition" in response.headers
+    return response.status == 200 and response.content_type in _PAGE_TYPES and not is_download
+
+
+def _is_poll(request: web.Request, *, is_page: bool) -> bool:
+    """Whether a machine or an open page repeats the request without a user's action."""
+    if request.path.startswith(_QUIET):
+        return True
+    if request.method != "GET" or is_api(request.path):
+        return False
+    resource = request.match_info.route.resource
+    if resource is not None and resource.canonical in _PAGE_FEEDS:
+        return True
+    # After its session has ended, each stream of a page is redirected to the sign-in page.
+    is_stream = request.headers.get("Accept") == "text/event-stream"
+    # Any client can send these headers, so they must not hide a download or a sign-in.
+    return is_page and (is_refresh(request) or is_stream)
 
 
 def _log_denied(request: web.Request, status: int) -> None:
