@@ -28,6 +28,7 @@ READER_WEIGHTS = {
 }
 PULSE_SECONDS = 2.0
 PAGE_SECONDS = 9.0
+REST_FACTOR = 4
 OLD_DELAY_SECONDS = 0.3
 """Releases without `/live` refresh a page this long after any event."""
 
@@ -142,6 +143,9 @@ class _Tab:
             if body := await self._browser.get("/", headers | self._headers):
                 self._update(json.loads(decompressed(body))["parts"])
             self._answered_at = time.monotonic()
+            if not self._delay_seconds:
+                took = self._answered_at - self._refreshed_at
+                await asyncio.sleep(min(REST_FACTOR * took, PAGE_SECONDS - took))
 
     def _update(self, parts: list[Any]) -> None:
         """Take a response, in which a pair of numbers stands for a range of the known parts."""

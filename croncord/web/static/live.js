@@ -12,6 +12,8 @@ const TIMEOUT_MS = 5000;
 const GRACE_MS = 10000; // outlasts a failover, and a few requests that a proxy sends to a frozen node
 const WAKE_GRACE_MS = 2000;
 const FILTER_MS = 150;
+const REST_FACTOR = 4; // so changes keep a node busy with this tab for at most a fifth of the time
+const INDEX_HEADER = "X-Croncord-Index";
 const PULSE_URL = urlFor("/pulse");
 
 const sent = new WeakMap(); // region → its markup as the server sent it
@@ -29,6 +31,7 @@ let lastPage = Date.now();
 let lastReply = 0;
 let notBefore = 0;
 let pending = null; // the headers of the next refresh
+let rest = null; // the timer until which changes in the cluster wait
 let stale = ""; // the reason, which selects the banner's text
 let token = tokenOf(document);
 
@@ -209,13 +212,27 @@ async function fetchContent(headers) {
 }
 
 async function fetchPending() {
-  const isPaused = document.hidden && !stale;
+  const isPaused = (document.hidden && !stale) || stale === "signed-out"; // the pulse notices a sign-in
   if (!pending || isRefreshing || isPaused || !isSignedIn || Date.now() < notBefore) return;
+  if (rest && pending[INDEX_HEADER]) return;
   const headers = pending;
   [pending, isRefreshing, lastPage] = [null, true, Date.now()];
   const isDone = await fetchContent(headers).finally(() => (isRefreshing = false));
-  if (isDone) fetchPending();
-  else pending = {}; // for the next beat
+  if (!isDone) {
+    pending = {}; // for the next beat
+    return;
+  }
+  startRest(REST_FACTOR * (Date.now() - lastPage));
+  fetchPending();
+}
+
+/** A user's action and the refresh after `PAGE_MS` do not wait for the end of a rest. */
+function startRest(ms) {
+  clearTimeout(rest);
+  rest = setTimeout(() => {
+    rest = null;
+    fetchPending();
+  }, ms);
 }
 
 /** A hidden tab only keeps its title current. */
@@ -223,12 +240,13 @@ function beat() {
   const isInDoubt = deadlines.size > 0 && !stale;
   if (document.hidden && !isInDoubt && Date.now() - lastBeat < HIDDEN_MS) return;
   lastBeat = Date.now();
-  if (pending || lastBeat - lastPage > PAGE_MS) refresh();
+  if (lastBeat - lastPage > PAGE_MS) refresh();
+  else fetchPending();
   if (lastBeat - lastReply > 1000) fetchPulse();
 }
 
 function refresh({ detail } = {}) {
-  if (hasContent) pending = detail ? { "X-Croncord-Index": detail } : {};
+  if (hasContent) pending = detail ? { [INDEX_HEADER]: detail } : {};
   fetchPending();
 }
 
