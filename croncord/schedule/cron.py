@@ -2,7 +2,7 @@
 
 This is the only module that uses croniter, and only to parse and validate. Its own search for the
 next time duplicates or loses runs around DST changes and is 20 to 160 times slower. The attributes
-used here (`expanded`, `expressions`, `nth_weekday_of_month`, `nearest_weekday`) are undocumented,
+used here (`expanded`, `nth_weekday_of_month`, `nearest_weekday`) are undocumented,
 so tests compare every kind of field with croniter.
 
 Wall seconds and days count from 1970-01-01T00:00:00 local time. Searches cover at most 41 calendar
@@ -12,9 +12,12 @@ years and end in 2199.
 from collections.abc import Iterable, Sequence
 from datetime import date
 from functools import lru_cache
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from croncord.errors import ScheduleError
+
+if TYPE_CHECKING:
+    from croniter import croniter
 
 FIRST_YEAR, END_YEAR = 1969, 2200
 LONGEST = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
@@ -149,40 +152,62 @@ class CronTable(NamedTuple):
 
 @lru_cache(maxsize=65536)
 def cron_table(canonical: str) -> CronTable:
-    """Compile a canonical cron expression. Raises ScheduleError if croniter rejects it."""
-    from croniter import CroniterError, croniter  # noqa: PLC0415  # start-up time
+    """Compile a canonical cron expression. Raises ScheduleError if croniter rejects it.
 
-    try:
-        parsed = croniter(canonical, 0, second_at_beginning=True)
-    except CroniterError as refused:
-        raise ScheduleError(f"not a cron expression: {refused}") from refused
+    The times and the date are parsed separately, because jobs share far more of those parts than
+    whole expressions, and croniter is slow.
+    """
+    *second, minute, hour, day, month, weekday = canonical.split()
+    rule = _day_rule(day, month, weekday)
+    seconds = _sixtieths(second[0]) if second else (0,)
+    hour_bits = sum(1 << it for it in _sixtieths(minute))
+    minutes = sum(hour_bits << (60 * it) for it in _hours(hour))
+    return CronTable(
+        rule,
+        minutes,
+        seconds,
+        wildcard=minute.startswith("*") or hour.startswith("*"),
+        every_day=rule.every_day,
+        first=((minutes & -minutes).bit_length() - 1) * 60 + seconds[0],
+    )
+
+
+@lru_cache(maxsize=4096)
+def _sixtieths(column: str) -> tuple[int, ...]:
+    """Return the values of a minute or second field, in order."""
+    return tuple(sorted({*_numbers(_parse(f"{column} * * * *").expanded[0], range(60))}))
+
+
+@lru_cache(maxsize=4096)
+def _hours(column: str) -> frozenset[int]:
+    return frozenset(_numbers(_parse(f"* {column} * * *").expanded[1], range(24)))
+
+
+@lru_cache(maxsize=4096)
+def _day_rule(day_text: str, month_text: str, weekday_text: str) -> DayRule:
+    parsed = _parse(f"* * {day_text} {month_text} {weekday_text}")
     columns: Sequence[Sequence[int | str]] = parsed.expanded
-    minute, hour, day, month, weekday = columns[:5]
-    texts = parsed.expressions
+    day, month, weekday = columns[2:]
     nearest = next(iter(parsed.nearest_weekday), 0)
     nth: dict[int, set[int | str]] = {int(k): {*n} for k, n in parsed.nth_weekday_of_month.items()}
-    hour_bits = _mask(minute, range(60))
-    minutes = 0
-    for h in _numbers(hour, range(24)):
-        minutes |= hour_bits << (60 * h)
-    rule = DayRule(
+    return DayRule(
         days=_mask((d for d in day if d != nearest), range(1, 32)),
         last_day="l" in day,
         nearest=nearest,
         months=_mask(month, range(1, 13)),
         weekdays=_mask((d for d in weekday if d not in nth), range(7)),
         nth=frozenset((k, n if isinstance(n, int) else 0) for k, ns in nth.items() for n in ns),
-        both=texts[2].startswith("*") or texts[4].startswith("*"),
+        both=day_text.startswith("*") or weekday_text.startswith("*"),
     )
-    seconds = _numbers(columns[5], range(60)) if len(columns) > 5 else [0]
-    return CronTable(
-        rule,
-        minutes,
-        seconds=tuple(sorted(seconds)),
-        wildcard=texts[0].startswith("*") or texts[1].startswith("*"),
-        every_day=rule.every_day,
-        first=((minutes & -minutes).bit_length() - 1) * 60 + min(seconds),
-    )
+
+
+def _parse(expression: str) -> "croniter":
+    from croniter import CroniterError, croniter  # noqa: PLC0415  # start-up time
+
+    try:
+        return croniter(expression, 0)
+    except CroniterError as refused:
+        raise ScheduleError(f"not a cron expression: {refused}") from refused
 
 
 def _numbers(column: Iterable[int | str], everything: range) -> list[int]:

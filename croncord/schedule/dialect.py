@@ -8,6 +8,7 @@ idempotent.
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from hashlib import blake2b
 from types import MappingProxyType
 from typing import NamedTuple
@@ -88,7 +89,9 @@ def canonical_cron(text: str, hash_key: str) -> str:
 
 def _columns(columns: Sequence[str], hash_key: str) -> str:
     fields = FIELDS[-len(columns) :]
-    return " ".join(_column(f, c, hash_key) for f, c in zip(fields, columns, strict=True))
+    # Without H all jobs share one cache entry, whatever their keys.
+    pairs = zip(fields, columns, strict=True)
+    return " ".join(_column(f, c, hash_key if "h" in c else "") for f, c in pairs)
 
 
 def _command(text: str) -> str:
@@ -123,6 +126,7 @@ def _count(n: int) -> str:
     )
 
 
+@lru_cache(maxsize=4096)
 def _column(field: Field, column: str, hash_key: str) -> str:
     if column == "?":
         if field not in (DAY, WEEKDAY):
