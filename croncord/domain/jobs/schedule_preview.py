@@ -3,6 +3,7 @@
 from datetime import datetime
 from typing import TypedDict
 
+from croncord.clock.pacing import paced
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.runs.explanation import when
 from croncord.schedule import (
@@ -67,11 +68,11 @@ def preview(
     )
 
 
-def schedule_notes(timetable: Timetable, now: datetime) -> list[str]:
+async def schedule_notes(timetable: Timetable, now: datetime) -> list[str]:
     """Return the notes about all expressions of a job, and about its end."""
     spec, key = timetable.job.spec, timetable.job.id
     notes = []
-    for expr in spec.schedule:
+    async for expr in paced(spec.schedule):
         notes += reading_notes(expr, key)
         notes += clock_change_notes(
             expr, spec.timezone, now, spec.dst, hash_key=key, business=timetable.business

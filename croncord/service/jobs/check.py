@@ -83,7 +83,7 @@ class JobCheck:
             warnings=found,
             adopted_from=origin,
             conflict=conflict,
-            schedule_summary=self._summary(job),
+            schedule_summary=await self._summary(job),
         )
 
     @implements(ops.GET_NOTIFY_DEFAULTS)
@@ -112,15 +112,15 @@ class JobCheck:
         found += event_warnings(state, caller, saved.spec, saved)
         return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
 
-    def saved_schedule(self, job: ops.JobAnswer) -> ops.ScheduleSummary | None:
+    async def saved_schedule(self, job: ops.JobAnswer) -> ops.ScheduleSummary | None:
         """Describe the schedule of a job that was just saved."""
         saved = self._state_client.state.job_version(job.id, job.version)
-        return self._summary(saved) if saved else None
+        return await self._summary(saved) if saved else None
 
-    def _summary(self, job: Job) -> ops.ScheduleSummary | None:
+    async def _summary(self, job: Job) -> ops.ScheduleSummary | None:
         state, now = self._state_client.state, self._state_client.now()
         try:
-            return schedule_summary(job.spec, job, state, now)
+            return await schedule_summary(job.spec, job, state, now)
         except ScheduleError as error:  # such as a stored time zone that only other nodes know
             return ops.ScheduleSummary(description="Unknown", notes=[error.message])
 
@@ -193,7 +193,7 @@ class JobCheck:
         warner = await self._warner(caller, (it.spec for it, _ in accepted.values()), draft.state)
         async for index, (decided, old) in paced(accepted.items()):
             items[index].warnings.extend([*decided.warnings, *await warner.of(decided.spec, old)])
-            summary = warner.changed_schedule(decided.spec, old)
+            summary = await warner.changed_schedule(decided.spec, old)
             items[index] = replace(items[index], schedule_summary=summary)
         return ChangesReport(complete=draft.is_complete, items=items)
 
@@ -292,7 +292,7 @@ class JobCheck:
             ticks = tick_changes(spec, old, state.calendars, now)
             times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
-            summary = schedule_summary(spec, old, state, now)
+            summary = await schedule_summary(spec, old, state, now)
             report = replace(
                 report,
                 ticks=ticks,

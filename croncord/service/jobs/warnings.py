@@ -123,10 +123,10 @@ class JobWarnings:
             found += self._secrets(spec, old)
         return found
 
-    def changed_schedule(self, spec: JobSpec, old: Job | None) -> ScheduleSummary | None:
+    async def changed_schedule(self, spec: JobSpec, old: Job | None) -> ScheduleSummary | None:
         """Return `schedule_summary` only for a new or changed schedule."""
         is_same = old is not None and timing(old.spec) == timing(spec)
-        return None if is_same else schedule_summary(spec, old, self._state, self._now)
+        return None if is_same else await schedule_summary(spec, old, self._state, self._now)
 
     def _missing_calendars(self, spec: JobSpec) -> list[str]:
         missing = (name for name in spec.calendar_names if name not in self._state.calendars)
@@ -360,7 +360,7 @@ def _unused_catch_up(spec: JobSpec) -> list[str]:
     return [text]
 
 
-def schedule_summary(
+async def schedule_summary(
     spec: JobSpec, old: Job | None, state: ClusterState, now: datetime
 ) -> ScheduleSummary | None:
     """Describe the schedule after saving `spec` over `old`; None if there is none."""
@@ -368,7 +368,7 @@ def schedule_summary(
         return None
     timetable = Timetable.if_saved(spec, old, state.calendars, now).with_external_runs()
     description = explain_all(spec.schedule, timetable.job.id)
-    return ScheduleSummary(description=description, notes=schedule_notes(timetable, now))
+    return ScheduleSummary(description=description, notes=await schedule_notes(timetable, now))
 
 
 def _unused_backoff(spec: JobSpec) -> Iterator[str]:

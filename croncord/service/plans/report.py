@@ -70,7 +70,7 @@ class PlanReport:
             script_diff=script_diff,
             runs=runs,
             warnings=step.warnings + warnings + self._rename_warnings(step),
-            schedule_summary=self._warnings.changed_schedule(spec, old) if spec else None,
+            schedule_summary=await self._warnings.changed_schedule(spec, old) if spec else None,
         )
 
     def _script_diff(self, before: JobSpec | None, after: JobSpec) -> str:

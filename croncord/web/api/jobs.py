@@ -67,7 +67,7 @@ async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> w
     is_known = call.services.replica.state.has(Rule.SCHEDULE_SUMMARIES)
     if is_known and not _is_old_cli(call, _CLI_BEFORE_0_7):
         job = msgspec.structs.replace(
-            job, schedule_summary=call.services.jobs.checks.saved_schedule(job)
+            job, schedule_summary=await call.services.jobs.checks.saved_schedule(job)
         )
     return _job(call, job, status=status)
 

@@ -200,7 +200,7 @@ class JobEditor:
                 job = await self._frame.services.jobs.create(caller, fields)
         except CronCordError as error:
             return await self._show_error(request, typed, error)
-        typed.notes += self._schedule_notes(job)
+        typed.notes += await self._schedule_notes(job)
         if job.heartbeat and caller.may_job("run", job.tags):
             # The browser posts the form there again, which creates the ping URL and shows it once.
             response = see_other(f"{job_path(job.name, job.id)}/addresses", " ".join(typed.notes))
@@ -241,13 +241,13 @@ class JobEditor:
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
         if any(getattr(job, name) != getattr(current, name) for name in TIMING_FIELDS):
-            typed.notes += self._schedule_notes(job)
+            typed.notes += await self._schedule_notes(job)
         note = "Nothing was changed." if job.version == current.version else _saved(job, typed)
         return see_other(job_path(job.name, job.id), note)
 
-    def _schedule_notes(self, job: JobAnswer) -> list[str]:
+    async def _schedule_notes(self, job: JobAnswer) -> list[str]:
         """Describe a saved schedule, as briefly as the cookie of a flash message requires."""
-        summary = self._frame.services.jobs.checks.saved_schedule(job)
+        summary = await self._frame.services.jobs.checks.saved_schedule(job)
         if summary is None:
             return []
         text = " ".join((f"Schedule: {summary.description}.", *summary.notes))
