@@ -2,18 +2,19 @@
 
 import shlex
 from collections.abc import Iterator
+from functools import partial
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from croncord.clock.pacing import paced
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.notifications.alert_gaps import missing_events, no_default_channel_text
+from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.notifications.routing import channels_of, inherited_channels, kinds_of
 from croncord.operations.job_plans import NO_ALERT
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import visibility_key
+from croncord.service.auth.visibility import visibility_key, visible_job_ids
 from croncord.service.cache import size_of
-from croncord.service.lookup import seen_jobs
+from croncord.service.changed_jobs import ChangedJobs
 from croncord.service.state_client import StateClient
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
@@ -27,6 +28,7 @@ _SITUATIONS: Final = MappingProxyType(
     }
 )
 """What goes unreported without each event that `missing_events` can return."""
+_GAPS_BYTES_PER_JOB: Final = 100
 
 
 class Recipients(NamedTuple):
@@ -88,40 +90,64 @@ class Coverage(NamedTuple):
 
 
 async def alert_coverage(client: StateClient, caller: Caller) -> Coverage:
-    """Read the jobs only if a definition, a mute or the notification settings have changed."""
+    """Read only the changed jobs, or all after a change of a mute or the notification settings."""
     state, key = client.state, ("alert coverage", visibility_key(caller))
     # Not the table's digest, which changes with each alert that a mute withholds.
     muted = frozenset(job_id for job_id, it in MUTES.of(state).items() if it.until is None)
     stamp = state.definitions_stamp, state.notify_rule, muted
     found: Coverage | None = client.cache.find(key, stamp)
     if found is None:
-        found = await _coverage(state, caller, muted)
+        new = partial(_Gaps, client, state.notify_rule, muted)
+        size = _GAPS_BYTES_PER_JOB * len(state.jobs)
+        gaps = client.cache.get(("alert gaps",), (state.notify_rule, muted), new, size)
+        await gaps.update()
+        found = gaps.coverage(visible_job_ids(client.state, caller))
         client.cache.put(key, stamp, found, size_of(found))
     return found
 
 
-async def _coverage(state: ClusterState, caller: Caller, muted: frozenset[str]) -> Coverage:
-    rule = state.notify_rule
-    without_channel: list[str] = []
-    without_event: dict[str, list[str]] = {}
-    async for job in paced(sorted(seen_jobs(state, caller), key=lambda it: it.name)):
-        if job.spec.notify.muted or job.id in muted:
-            continue
+class _Gaps:
+    """The gaps of all jobs, while the notification settings and the mutes stay the same."""
+
+    def __init__(self, client: StateClient, rule: NotifySettings, muted: frozenset[str]) -> None:
+        self._rule = rule
+        self._muted = muted
+        self._changed = ChangedJobs(client)
+        self._without_channel: dict[str, str] = {}
+        """Names by job ID."""
+        self._without_event: dict[str, dict[str, str]] = {it: {} for it in _SITUATIONS}
+        self._own_failure_channels: dict[str, tuple[str, ...]] = {}
+
+    async def update(self) -> None:
+        async for job_id, job in self._changed.each():
+            self._own_failure_channels.pop(job_id, None)
+            for names in (self._without_channel, *self._without_event.values()):
+                names.pop(job_id, None)
+            if job is not None:
+                self._add(job)
+
+    def _add(self, job: Job) -> None:
+        rule, notify = self._rule, job.spec.notify
+        if (notify.channels or notify.on) and "failure" in kinds_of(job, rule):
+            self._own_failure_channels[job.id] = channels_of(job, rule)
+        if notify.muted or job.id in self._muted:
+            return
         if not (rule.channels or channels_of(job, rule)):
-            without_channel.append(job.name)
+            self._without_channel[job.id] = job.name
         for event in missing_events(job.spec, rule.on):
-            without_event.setdefault(event, []).append(job.name)
-    failure_channels = frozenset(_failure_channels(state))
-    return Coverage(bool(rule.channels), failure_channels, without_channel, without_event)
+            self._without_event[event][job.id] = job.name
 
+    def coverage(self, job_ids: frozenset[str] | None) -> Coverage:
+        """Name only these jobs, or all jobs for None."""
 
-def _failure_channels(state: ClusterState) -> Iterator[str]:
-    """Yield the channels that receive job failures, with duplicates."""
-    rule = state.notify_rule
-    if "failure" in rule.on:
-        yield from rule.channels
-        for route in rule.routes:
-            yield from route.channels
-    for job in state.jobs.values():
-        if (job.spec.notify.channels or job.spec.notify.on) and "failure" in kinds_of(job, rule):
-            yield from channels_of(job, rule)
+        def names(jobs: dict[str, str]) -> list[str]:
+            if job_ids is None:
+                return sorted(jobs.values())
+            return sorted([jobs[it] for it in job_ids.intersection(jobs)])
+
+        rule = self._rule
+        channels = frozenset[str]().union(*self._own_failure_channels.values())
+        if "failure" in rule.on:
+            channels = channels.union(rule.channels, *(it.channels for it in rule.routes))
+        by_event = {it: found for it, jobs in self._without_event.items() if (found := names(jobs))}
+        return Coverage(bool(rule.channels), channels, names(self._without_channel), by_event)

@@ -1,12 +1,8 @@
 """The next tick of a job that its calendars allow."""
 
-from collections.abc import AsyncGenerator, Container
 from datetime import UTC, datetime, timedelta
-from heapq import heappop, heappush
-from itertools import islice
 from typing import Final, NamedTuple
 
-from croncord.clock.pacing import checkpoint
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import DAYS_AHEAD, closed_until
 from croncord.domain.jobs.after_end import after_end_delay
@@ -18,7 +14,6 @@ LOOKED_AT: Final = 500
 """Maximum ticks examined per call; a blocked period counts as one. The next call continues the
 search, up to a year ahead."""
 _KNOWN_MAX: Final = 20_000
-_BATCH: Final = 50
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
 
@@ -89,30 +84,3 @@ class OpenTicks:
             start, end = tick, closed_until(calendar.spec, tick)
             self._closed[calendar.spec.name] = calendar, start, end
         return end
-
-    async def in_order(
-        self, state: ClusterState, job_ids: Container[str] | None
-    ) -> AsyncGenerator[tuple[datetime, Job], None]:
-        """Yield each scheduled job with its next run time, earliest first.
-
-        `job_ids` is None for all jobs. A job that becomes due meanwhile is yielded only once.
-        """
-        later: list[tuple[datetime, str, Job]] = []
-        seen: set[str] = set()
-        after = None
-        while batch := list(islice(state.jobs_by_tick(after), _BATCH)):
-            for job in batch:
-                assert job.next_due is not None, "it is in the order of ticks"
-                after = job.next_due, job.id
-                if job.id in seen or (job_ids is not None and job.id not in job_ids):
-                    continue
-                seen.add(job.id)
-                while later and later[0][0] < job.next_due:
-                    at, _, earlier = heappop(later)
-                    yield at, earlier
-                if (due := self.next(state, job)) is not None:
-                    heappush(later, (due, job.id, job))
-            await checkpoint()
-        while later:
-            at, _, job = heappop(later)
-            yield at, job

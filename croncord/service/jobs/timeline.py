@@ -11,18 +11,19 @@ from datetime import datetime, timedelta
 from functools import partial
 from typing import Generic, TypeVar
 
+from croncord.domain.model import Job
 from croncord.domain.totals import Total
 from croncord.operations import timeline as ops
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import visibility_key
+from croncord.service.auth.visibility import sees, visibility_key
 from croncord.service.cache import size_of
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
-from croncord.service.jobs.upcoming import coming
-from croncord.service.lookup import job_ids_with_tags, jobs_of
+from croncord.service.jobs.upcoming import UpcomingRuns
+from croncord.service.lookup import job_ids_with_tags
 from croncord.service.state_client import StateClient
 from croncord.state.business_days import timetables_stamp
 from croncord.text.timestamps import iso_utc
@@ -112,14 +113,25 @@ class TimelineService:
         """Read from this node's local state."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
-        job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
-        minute = _floor(now, 1)
-        key = ("coming", visibility_key(caller), values_of(query.tag))
+        minute, tags = _floor(now, 1), frozenset(values_of(query.tag))
+        key = ("coming", visibility_key(caller), tags)
         stamp = (minute, state.jobs.digest, timetables_stamp(state), state.open_runs.digest)
         found: ops.Coming | None = self._cache.find(key, stamp)
         if found is None:
-            found = await coming(state, job_ids, minute, self._open_ticks)
+            found = await self._find_coming(caller, tags, minute)
             self._cache.put(key, stamp, found, size_of(found))
+        return found
+
+    async def _find_coming(self, caller: Caller, tags: frozenset[str], now: datetime) -> ops.Coming:
+        def is_selected(job: Job) -> bool:
+            return sees(caller, job) and tags.issubset(job.spec.tags)
+
+        key = ("upcoming runs", visibility_key(caller), tags)
+        stamp = timetables_stamp(self._state_client.state)
+        new = partial(UpcomingRuns, self._state_client, self._open_ticks, is_selected)
+        index = self._cache.get(key, stamp, new, size=0)
+        found = await index.coming(now)
+        self._cache.put(key, stamp, index, index.size)
         return found
 
     async def _counted(
@@ -168,9 +180,8 @@ class TimelineService:
     async def _count_ahead(self, caller: Caller, tags: tuple[str, ...]) -> ops.AheadAnswer:
         state, now = self._state_client.state, self._state_client.now()
         if self._planned is None or self._planned.hour != _floor(now, 60):
-            self._planned = PlannedRuns(_floor(now, 60))
-        jobs = jobs_of(state, job_ids_with_tags(state, caller, tags))
-        return await self._planned.count(state, jobs, now)
+            self._planned = PlannedRuns(self._state_client, _floor(now, 60))
+        return await self._planned.count(job_ids_with_tags(state, caller, tags), now)
 
 
 def _floor(at: datetime, minutes: int) -> datetime:

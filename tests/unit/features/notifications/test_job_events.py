@@ -220,7 +220,7 @@ async def test_the_overview_is_not_set_up_without_a_default_channel(page_client,
     assert "Getting started" in page
     assert f"{NO_DEFAULT}, nor do the alerts of 1 job: backup." in page
     with monkeypatch.context() as patch:
-        patch.delattr(alert_routing, "seen_jobs")  # a run is no reason to read the jobs again
+        patch.delattr(alert_routing, "_Gaps")  # a run is no reason to read the jobs again
         await backend.ran()
         assert NO_DEFAULT in await page_client.text("/")
     for name in "ab":

@@ -1,6 +1,5 @@
 """The next run of jobs that keep to calendars, against looking at every tick."""
 
-from datetime import timedelta
 from itertools import islice
 
 import msgspec
@@ -55,13 +54,3 @@ def test_the_next_run_is_the_first_scheduled_time_that_is_open(cluster, monkeypa
             later = msgspec.structs.replace(job, next_due=due)
             found = {known.next(state, later) for _ in range(5000 // at_once + 1)}
             assert found - {None} == {by_looking(state, later)} - {None}
-
-
-@pytest.mark.heavy
-async def test_jobs_come_in_the_order_of_their_next_run(cluster):
-    state = cluster.state
-    found = [(at, job.id) async for at, job in OpenTicks().in_order(state, None)]
-    wanted = [(at, job.id) for job in state.jobs.values() if (at := by_looking(state, job))]
-    assert [at for at, _ in found] == sorted(at for at, _ in wanted)
-    assert set(found) == set(wanted)
-    assert found[0][0] - NOON < timedelta(hours=1)
