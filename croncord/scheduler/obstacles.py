@@ -15,7 +15,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.scheduler.admission import DOWN, Admission, Blocked, Requirements
-from croncord.state.cluster.awaited import awaited_nodes
+from croncord.state.cluster.awaited import awaited_node
 from croncord.state.state import ClusterState
 
 _CLAUSES_MAX: Final = 6
@@ -38,8 +38,21 @@ class Obstacle(NamedTuple):
 def obstacle_for(admission: Admission, needs: Requirements) -> Obstacle | None:
     """Return why no node can take a run with these requirements now; None if one can."""
     blocked = admission.admit(needs)
-    if not isinstance(blocked, Blocked):
+    return _obstacle(admission, needs, blocked) if isinstance(blocked, Blocked) else None
+
+
+def lasting_obstacle(admission: Admission, needs: Requirements) -> Obstacle | None:
+    """Like `obstacle_for`, without a lack of capacity, which ends when other runs do.
+
+    It reads no node's load, so jobs with equal requirements share the work.
+    """
+    blocked = admission.candidates(needs)
+    if not isinstance(blocked, Blocked) or blocked.reason is Reason.NO_CAPACITY:
         return None
+    return _obstacle(admission, needs, blocked)
+
+
+def _obstacle(admission: Admission, needs: Requirements, blocked: Blocked) -> Obstacle:
     key = (needs.spec.target.strategy, *admission.key(needs))
     if key not in admission.explanations:
         admission.explanations[key] = _explain(admission, needs)
@@ -170,10 +183,10 @@ def _label_text(target: Target) -> str:
 def _unknown_nodes(state: ClusterState, names: Sequence[str]) -> str:
     if len(names) > 1:
         return f"{join_names(names)} are not in the cluster"
-    removals = [it for it in state.removed.values() if it.name == names[0]]
-    if not removals:
+    removal = state.removed.last_named(names[0])
+    if removal is None:
         return f"{names[0]} is not in the cluster"
-    if names[0] in awaited_nodes(state):
+    if awaited_node(state, names[0]):
         return f"{names[0]} has not returned to the cluster"
-    how = "left" if removals[-1].has_deregistered else "was removed from"
-    return f"{names[0]} {how} the cluster at {when(removals[-1].at.replace(microsecond=0))}"
+    how = "left" if removal.has_deregistered else "was removed from"
+    return f"{names[0]} {how} the cluster at {when(removal.at.replace(microsecond=0))}"

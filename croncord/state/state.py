@@ -22,14 +22,14 @@ from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, 
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, SavedView
-from croncord.domain.node_model import JoinToken, RemovedNode
+from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals
 from croncord.state.tables.delegation_table import DelegationTable
 from croncord.state.tables.deleted_table import DeletedTable
 from croncord.state.tables.job_versions import JobVersions, needed_versions
-from croncord.state.tables.node_table import NodeTable
+from croncord.state.tables.node_table import NodeTable, RemovedTable
 from croncord.state.tables.open_runs import OpenRuns
 from croncord.state.tables.packed_table import Store, in_memory
 from croncord.state.tables.table import BaseTable, Table
@@ -114,8 +114,7 @@ class ClusterState(OpenRuns):
         self.unclosed = Table(Run)
         """Finished runs with an earlier lost attempt whose logs are not finalized yet."""
         self.nodes: NodeTable = NodeTable()
-        self.removed = Table(RemovedNode)
-        """Removed nodes by disk ID, oldest first."""
+        self.removed = RemovedTable()
         self.join_tokens = Table(JoinToken)
         self.workers = Table(WorkerIdentity)
         self.worker_policies = Table(WorkerPolicy)

@@ -7,14 +7,15 @@ from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.health import NAMES_SHOWN, HealthCheck, named
-from croncord.domain.model import Job, Target
+from croncord.domain.model import Job, JobSpec, Target
 from croncord.domain.runs.lifecycle import Reason
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
-from croncord.scheduler.obstacles import Obstacle, obstacle_for
+from croncord.scheduler.obstacles import Obstacle, lasting_obstacle
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.cache import size_of
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
 from croncord.service.jobs.script_check import false_success_causes
@@ -64,7 +65,8 @@ class JobChecksService:
         async for job in paced(seen_jobs(state, caller)):
             if job.spec.paused and is_left_to_host(state, job.id):
                 continue
-            for cause in _causes(job, Requirements.of(state, job), admission):
+            causes = _node_causes(job, Requirements.of(state, job), admission)
+            for cause in (*causes, *self._script_causes(job)):
                 names.setdefault(cause, []).append(job.name)
             if job.id in held:
                 cause = _Cause("rollouts", f"the rollout is held: {held[job.id]}")
@@ -73,6 +75,13 @@ class JobChecksService:
         counts = counts_by_kind(self._state_client.problem_index.visible(caller))
         adoptions = [it.check for it in counts if it.kind == "adoption"]
         return JobChecksView(items=adoptions + [_warning(it, names[it]) for it in commonest])
+
+    def _script_causes(self, job: Job) -> tuple[_Cause, ...]:
+        if job.spec.paused:
+            return ()
+        return self._state_client.cache.get(
+            ("script causes", job.id), job.spec, lambda: (*_script_causes(job.spec),), size_of
+        )
 
 
 async def jobs_without_node(state: ClusterState) -> dict[str, str]:
@@ -110,21 +119,23 @@ class _ScaledIn:
 
 def _obstacle(job: Job, needs: Requirements, admission: Admission) -> Obstacle | None:
     is_delegated = admission.state.delegations.of_job(job.id)
-    return None if is_delegated else obstacle_for(admission, needs)
+    return None if is_delegated else lasting_obstacle(admission, needs)
 
 
-def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
+def _node_causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
     spec = job.spec
     if not spec.paused or spec.origin.line:  # an import stays paused until the old scheduler stops
         yield from (_Cause("job users", *it) for it in user_failures(admission, needs))
     if spec.paused:
         return
-    obstacle = _obstacle(job, needs, admission)
-    if obstacle and obstacle.reason is not Reason.NO_CAPACITY:  # that ends when other runs do
+    if obstacle := _obstacle(job, needs, admission):
         yield _Cause("job targets", f"cannot run on any node, because {obstacle.text}")
     elif spec.target.every_node and (missing := admission.missing_settings(needs)):
         advice = "Configure and restart those nodes, or narrow the job's target."
         yield _Cause("job targets", f"does not run on every node, because {missing}", advice)
+
+
+def _script_causes(spec: JobSpec) -> Iterator[_Cause]:
     if not spec.container.image and _starts_container(spec.script):
         yield _OWN_CONTAINER
     for text, advice in false_success_causes(spec):

@@ -14,7 +14,7 @@ from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.worker_token import cannot_revoke
 from croncord.service.implements import implements
-from croncord.state.cluster.awaited import awaited_nodes
+from croncord.state.cluster.awaited import awaited_node
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.worker_orders import is_worker
 
@@ -47,10 +47,10 @@ class MembershipService:
     async def _propose_removal(self, caller: Caller, given: NodeRemoval) -> None:
         state = self._state_client.state
         name, replica = given.name, self._state_client.replica
-        node = state.nodes.get(name) or awaited_nodes(state).get(name)
+        node = state.nodes.get(name) or awaited_node(state, name)
         if node is None and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
-            if any(removed.name == name for removed in state.removed.values()):
+            if state.removed.named(name):
                 hint = (
                     "It has already left the cluster. For the secrets that it received and its "
                     f"join token, run `croncord node secrets {shlex.quote(name)}`."

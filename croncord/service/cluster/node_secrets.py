@@ -34,7 +34,7 @@ class NodeSecretsService:
         caller.require("admin")
         state, now = await self._state_client.read(), self._state_client.now()
         name, node = given.name, state.nodes.get(given.name)
-        records = [record for record in state.removed.values() if record.name == name]
+        records = [*state.removed.named(name)]
         if node is not None:
             records.append(removal_record(state, node, now, caller.name))
         if not records:

@@ -8,12 +8,11 @@ from croncord.domain.capabilities import required_capabilities
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.node_model import Node
-from croncord.domain.runs.lifecycle import Reason
 from croncord.operations.jobs import NO_MATCHING_NODE, PlacementView
 from croncord.protocol.unix_users import UserFault
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements
-from croncord.scheduler.obstacles import obstacle_for
+from croncord.scheduler.obstacles import lasting_obstacle
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import may_use_secret
 from croncord.state.state import ClusterState
@@ -44,10 +43,10 @@ def without_hidden_secrets(
     return spec if kept == spec.secrets else replace(spec, secrets=kept)
 
 
-def eligible_nodes(admission: Admission, needs: Requirements) -> list[Node]:
+def eligible_nodes(admission: Admission, needs: Requirements) -> Sequence[Node]:
     """Return the nodes that may run a definition, except those that every-node jobs skip."""
-    is_every_node = needs.spec.target.every_node
-    return [it for it in admission.eligible(needs) if not (is_every_node and is_leaving(it))]
+    nodes = admission.eligible(needs)
+    return [it for it in nodes if not is_leaving(it)] if needs.spec.target.every_node else nodes
 
 
 def user_faults(admission: Admission, needs: Requirements) -> list[UserFault]:
@@ -68,6 +67,8 @@ def user_faults(admission: Admission, needs: Requirements) -> list[UserFault]:
 
 def user_failures(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Return `user_faults` if they make runs fail, because placement cannot avoid those nodes."""
+    if not needs.spec.user:
+        return []
     target, nodes = needs.spec.target, admission.eligible(needs)
     is_per_node = target.every_node or target.on_boot or target.on_join
     if is_per_node or all(admission.user_fault(it, needs) for it in nodes):
@@ -88,10 +89,8 @@ def node_warnings(
         yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
     elif not nodes:
         yield NO_MATCHING_NODE
-    elif not is_delegated:
-        obstacle = obstacle_for(admission, needs)
-        if obstacle and obstacle.reason is not Reason.NO_CAPACITY:
-            yield obstacle.sentence
+    elif not is_delegated and (obstacle := lasting_obstacle(admission, needs)):
+        yield obstacle.sentence
     if nodes and needs.spec.target.every_node and (missing := admission.missing_settings(needs)):
         yield (
             f"This job does not run on every node of its target: {missing}. Configure and "

@@ -29,7 +29,7 @@ from croncord.service.problems.problem import NOT_DUE, Problem
 from croncord.service.source_status import without_user_name
 from croncord.state.adoptions.alerts import notified_job
 from croncord.state.adoptions.table import Adoption
-from croncord.state.cluster.awaited import awaited_nodes
+from croncord.state.cluster.awaited import awaited_node
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_from_before_upgrade
 from croncord.state.notifications.node_alerts import NODE_ALERTS, is_down, unreported_nodes
 from croncord.state.sources.table import SOURCES
@@ -176,7 +176,7 @@ def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem
         detail = "Join the node again, or release the entry there as root and delete the job."
         # With --job, the command releases nothing if it is run on another host.
         advice = f"croncord discover release --local --job {job.id}  # as root on {node}"
-        if applies and node in awaited_nodes(state):
+        if applies and awaited_node(state, node):
             summary = f"may have a disabled entry on {node}, which has not returned"
             detail = "Join the node again, on its old host or on a replacement."
             advice = return_command(node)

@@ -21,11 +21,15 @@ _UPGRADE_WITHIN: Final = timedelta(days=1)
 
 def awaited_nodes(state: ClusterState) -> dict[str, RemovedNode]:
     """Return the records of the nodes that have neither returned nor been removed, sorted by name."""
-    if not state.has(Rule.AWAITED_NODES):
-        return {}
-    newest = {it.name: it for it in state.removed.values()}
-    awaited = [it.name for it in newest.values() if _is_awaited(state, it)]
-    return {name: newest[name] for name in sorted(awaited)}
+    names = sorted({it.name for it in state.removed.values() if it.by in _NOT_BY_A_USER})
+    return {name: record for name in names if (record := awaited_node(state, name))}
+
+
+def awaited_node(state: ClusterState, name: str) -> RemovedNode | None:
+    record = state.removed.last_named(name)
+    if record is None or not state.has(Rule.AWAITED_NODES):
+        return None
+    return record if _is_awaited(state, record) else None
 
 
 def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
@@ -45,7 +49,7 @@ def have_all_returned(state: ClusterState, since: datetime) -> bool:
 
 def stop_awaiting(state: ClusterState, name: str, removal: Command) -> None:
     """Make the name's former hosts removed ones, and take back the jobs that they kept."""
-    awaited = awaited_nodes(state).get(name)
+    awaited = awaited_node(state, name)
     for disk, record in [*state.removed.items()]:
         if record.name == name and record.by in _NOT_BY_A_USER:
             at = removal.at if record == awaited else record.at

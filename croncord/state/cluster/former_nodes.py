@@ -24,7 +24,7 @@ def former_node(state: ClusterState, name: str) -> FormerNode | None:
     """Return what a new node with this name replaces. An ephemeral worker leaves nothing."""
     if node := state.nodes.get(name):
         return None if node.ephemeral_seconds else _of_node(state, node)
-    record = _last_removal(state, name)
+    record = state.removed.last_named(name)
     if record is None or record.has_deregistered:
         return None
     return FormerNode(
@@ -56,12 +56,7 @@ def with_inheritance(state: ClusterState, record: RemovedNode, node: Node) -> Re
 def _of_node(state: ClusterState, node: Node) -> FormerNode:
     user = node.service_user
     # A replacement that never started has reported no user, so its predecessor's still applies.
-    if node.joining and (record := _last_removal(state, node.name)):
+    if node.joining and (record := state.removed.last_named(node.name)):
         user = record.service_user
     has_assigned_labels = node.role == "worker" and node.has_assigned_labels
     return FormerNode(node.role, user, node.only_for, node.labels if has_assigned_labels else {})
-
-
-def _last_removal(state: ClusterState, name: str) -> RemovedNode | None:
-    records = [it for it in state.removed.values() if it.name == name]
-    return records[-1] if records else None

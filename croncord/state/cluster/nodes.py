@@ -17,7 +17,7 @@ from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.workers import as_admitted
 from croncord.state.audit import labels_text
-from croncord.state.cluster.awaited import awaited_nodes, stop_awaiting
+from croncord.state.cluster.awaited import awaited_node, stop_awaiting
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, node_events
@@ -281,7 +281,7 @@ class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNod
         return Outcome(node)
 
     def _remove_awaited(self, state: ClusterState) -> Outcome[None]:
-        record = awaited_nodes(state).get(self.name)
+        record = awaited_node(state, self.name)
         if record is None or self.deregisters:
             return refuse("not_found", f"no node named {self.name!r}")
         stop_awaiting(state, self.name, self)

@@ -1,12 +1,12 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The table of nodes, with what readers would otherwise scan it for."""
+"""The tables of current and removed nodes, with what readers would otherwise scan them for."""
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cached_property
 
 from croncord.domain.capabilities import owner_tags
-from croncord.domain.node_model import Node
+from croncord.domain.node_model import Node, RemovedNode
 from croncord.state.tables.table import Table
 
 
@@ -63,3 +63,31 @@ class NodeTable(Table[Node]):
         fresh = NodeIndex(self.values())
         for name in vars(self.index).keys() - vars(fresh):
             assert getattr(self.index, name) == getattr(fresh, name), f"nodes are indexed: {name}"
+
+
+class RemovedTable(Table[RemovedNode]):
+    """By disk ID, oldest first."""
+
+    def __init__(self) -> None:
+        super().__init__(RemovedNode)
+        self._by_name: dict[str, list[RemovedNode]] | None = None
+
+    def __setitem__(self, key: str, value: RemovedNode) -> None:
+        super().__setitem__(key, value)
+        self._by_name = None
+
+    def __delitem__(self, key: str) -> None:
+        super().__delitem__(key)
+        self._by_name = None
+
+    def named(self, name: str) -> Sequence[RemovedNode]:
+        """Return the records of the nodes that had this name, oldest first."""
+        if self._by_name is None:
+            self._by_name = {}
+            for record in self.values():
+                self._by_name.setdefault(record.name, []).append(record)
+        return self._by_name.get(name, ())
+
+    def last_named(self, name: str) -> RemovedNode | None:
+        records = self.named(name)
+        return records[-1] if records else None

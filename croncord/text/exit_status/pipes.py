@@ -36,6 +36,7 @@ _RUNS_CODE: Final = re.compile(
     r"(?:^|[ /])(?:(?:ba|da)?sh|su|runuser|flock) (?:\S+ ){0,8}-\w*c ['\"]"
 )
 _CHECKS_PIPES: Final = re.compile(r"pipefail|PIPESTATUS|pipestatus")
+_BEGINS_WITH_PIPEFAIL: Final = re.compile(r"(?:(?:#[^\n]*+)?\n)*+set [-\w ]*pipefail")
 EXITS_ON_ERROR: Final = re.compile(r"\bset(?: [-+]\w+)* -[a-z]*e|\berrexit\b")
 _SHEBANG_OPTION_E: Final = re.compile(r"#!.* -[a-z]*e")
 _PASSES_STATUS_ON: Final = re.compile(r"fi|done|exit")
@@ -87,7 +88,7 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
 
     `has_pipefail`: the script's shell is known to have that option.
     """
-    if "|" not in script:  # `doctor` reads every script
+    if _BEGINS_WITH_PIPEFAIL.match(script) or not _may_have_pipe(script):  # `doctor` reads all jobs
         return None
     shebang = script.partition("\n")[0] if script.startswith("#!") else ""
     found = statements(script)
@@ -107,6 +108,10 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
                 line = number + text.count("\n", 0, 0 if pipe.use.is_quoted else pipe.last.start)
                 return HiddenFailure(line, _cause(pipe), _advice(pipe, has_pipefail=has_pipefail))
     return None
+
+
+def _may_have_pipe(script: str) -> bool:
+    return "\\|" in script or "|" in script.replace("||", "")
 
 
 def _cause(pipe: Pipe) -> str:

@@ -252,7 +252,7 @@ class NodePages:
         await services.get(MembershipService).remove(
             caller, NodeRemoval(name=name, force=force, revoke_token=revoke)
         )
-        is_remembered = any(it.name == name for it in services.replica.state.removed.values())
+        is_remembered = bool(services.replica.state.removed.named(name))
         return see_other(
             f"/nodes/{quote(name, safe='')}/secrets" if is_remembered else "/nodes",
             f"Node {name} removed. It can rejoin only with an empty data directory.",
