@@ -1,4 +1,4 @@
-"""Reads that visit every job do not also visit every node, or parse every script again."""
+"""Reads that visit every job do not also visit every node, or repeat their work for each job."""
 
 import sys
 from contextlib import asynccontextmanager
@@ -8,11 +8,16 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Target
 from croncord.domain.node_model import RemovedNode
+from croncord.features.discovery.operations import AdoptionRequest, DiscoveryQuery, EntryAdoption
+from croncord.features.discovery.service import DiscoveryService
 from croncord.operations import ReadInput
 from croncord.service.cluster.job_checks import JobChecksService, jobs_without_node
 from croncord.state.cluster.awaited import BY_RESTORE
+from croncord.web import stream
+from tests.support.backend.listed_hosts import ListedHosts, finish_moves
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.backend.services import ADMIN, Backend, fast_directory
+from tests.support.web.api_client import api_client
 
 pytestmark = pytest.mark.guard
 
@@ -117,3 +122,35 @@ async def test_doctor_parses_no_script_without_a_pipe_or_that_begins_with_pipefa
             return (await lines_of(job_checks(backend)))[1]
 
     assert await lines(script) < 1.5 * await lines("true\n")
+
+
+async def test_a_further_page_of_discovered_entries_compares_only_those_that_have_changed():
+    async with backend_with(1) as backend:
+        hosts, service = ListedHosts(backend), backend.services.get(DiscoveryService)
+        for number in range(50):
+            hosts.add("n1", f"task{number}")
+        await service.adopt(ADMIN, EntryAdoption(body=AdoptionRequest(node="n1")))
+        await finish_moves(backend)
+        before, first = await lines_of(service.entries(ADMIN, DiscoveryQuery(refresh=True)))
+        await backend.ran(before.items[7].job, state="failed")
+        after, further = await lines_of(service.entries(ADMIN, DiscoveryQuery()))
+        assert after.items[7].last_result == "failed" != before.items[7].last_result
+        assert after.items == (await service.entries(ADMIN, DiscoveryQuery(refresh=True))).items
+        assert further < 0.4 * first
+
+
+@pytest.mark.parametrize("kind", ["csv", "ndjson"])
+async def test_an_audit_export_is_written_by_pages(kind, monkeypatch):
+    writes, write = [], stream._write
+
+    async def counted_write(response, data):
+        writes.append(data)
+        await write(response, data)
+
+    monkeypatch.setattr(stream, "_write", counted_write)
+    async with backend_with(1) as backend, api_client(backend) as api:
+        for number in range(50):
+            await backend.services.jobs.patch(ADMIN, "job-0", {"description": str(number)})
+        text = await (await api.ask("GET", f"/api/v1/audit?format={kind}")).text()
+    assert text.count("job-0") > 50
+    assert 0 < len(writes) <= 2

@@ -10,6 +10,7 @@ from contextlib import aclosing
 import msgspec
 from aiohttp import web
 
+from croncord.clock.pacing import paced
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.audit.verification import parse_anchor
 from croncord.features.audit.operations import (
@@ -30,6 +31,7 @@ from croncord.web.stream import send_bytes
 COLUMNS = ("index", "at", "by", "from", "action", "subject", "detail", "outcome")
 _BEFORE_FORMULA = re.compile(r'(^|;)(?=[ "]*[-=+@])')
 """In many locales, a spreadsheet also starts a new cell at a semicolon."""
+_Pages = AsyncGenerator[list[AuditView], None]
 
 
 @handles(LIST_AUDIT)
@@ -49,12 +51,12 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
         detail = "; ".join((kind, *(f"{name} {str(it)[:200]}" for name, it in filters if it)))
         if call.request.method != "HEAD":
             await call.services.audit_events.record(call.caller, "audit.export", "cluster", detail)
-        entries = call.services.get(AuditService).all(call.caller, where)
+        pages = call.services.get(AuditService).all_pages(call.caller, where)
         headers = {
             "Content-Type": NDJSON if kind == "ndjson" else f"{CSV}; charset=utf-8",
             "Content-Disposition": f'attachment; filename="audit.{kind}"',
         }
-        lines = _ndjson(entries) if kind == "ndjson" else _csv(entries)
+        lines = _ndjson(pages) if kind == "ndjson" else _csv(pages)
         return await send_bytes(call.request, web.StreamResponse(headers=headers), lines)
     page = await call.services.get(AuditService).page(
         call.caller, where, limit=query.limit, cursor=query.cursor
@@ -75,20 +77,27 @@ def _accepted(request: web.Request) -> str:
     return "csv" if CSV in accept else ""
 
 
-async def _ndjson(entries: AsyncGenerator[AuditView, None]) -> AsyncIterator[bytes]:
-    async with aclosing(entries):
-        async for entry in entries:
-            yield (
-                json.dumps(msgspec.to_builtins(entry), separators=(",", ":")).encode() + b"\n"
-            )  # ASCII only
+async def _ndjson(pages: _Pages) -> AsyncIterator[bytes]:
+    async with aclosing(pages):
+        async for page in pages:
+            yield b"".join([_json_line(it) async for it in paced(page)])
 
 
-async def _csv(entries: AsyncGenerator[AuditView, None]) -> AsyncIterator[bytes]:
+def _json_line(entry: AuditView) -> bytes:
+    text = json.dumps(msgspec.to_builtins(entry), separators=(",", ":"))  # ASCII only
+    return text.encode() + b"\n"
+
+
+async def _csv(pages: _Pages) -> AsyncIterator[bytes]:
     yield _row(COLUMNS)
-    async with aclosing(entries):
-        async for entry in entries:
-            fields = msgspec.to_builtins(entry)
-            yield _row([_cell(str(fields[name])) for name in COLUMNS])
+    async with aclosing(pages):
+        async for page in pages:
+            yield b"".join([_csv_line(it) async for it in paced(page)])
+
+
+def _csv_line(entry: AuditView) -> bytes:
+    fields = msgspec.to_builtins(entry)
+    return _row([_cell(str(fields[name])) for name in COLUMNS])
 
 
 def _row(cells: tuple[str, ...] | list[str]) -> bytes:

@@ -49,13 +49,14 @@ class AuditService:
             await checkpoint()
         return AuditPage(items=items, next_cursor=cursor or None)
 
-    async def all(self, caller: Caller, where: AuditFilter) -> AsyncGenerator[AuditView, None]:
+    async def all_pages(
+        self, caller: Caller, where: AuditFilter
+    ) -> AsyncGenerator[list[AuditView], None]:
         """Yield all entries, newest first."""
         cursor = ""
         while True:
             page = await self.page(caller, where, limit=LIMIT_MAX, cursor=cursor)
-            for item in page.items:
-                yield item
+            yield page.items
             cursor = page.next_cursor or ""
             if not cursor:
                 return

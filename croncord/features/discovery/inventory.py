@@ -40,6 +40,8 @@ class Reading(NamedTuple):
     at: datetime
     steps: dict[str, int]
     """Of the node's adoptions when it was asked. The reply may be outdated for later steps."""
+    views: dict[str, tuple[object, DiscoveredEntry]]
+    """By entry ID, the view that was last made of this reply, with its other inputs."""
 
 
 class NodeEntries:
@@ -85,6 +87,14 @@ class NodeEntries:
         return isinstance(self.reading.reply, Inventory) and not self.inventory.gaps
 
     def entry_view(self, owned: Owned, now: datetime) -> DiscoveredEntry:
+        next_run = _next_run(owned, now)
+        inputs = owned, next_run, self._why_idle, self._level
+        known = self.reading.views.get(owned.entry.id)
+        if known is None or known[0] != inputs:
+            known = self.reading.views[owned.entry.id] = inputs, self._entry_view(owned, next_run)
+        return known[1]
+
+    def _entry_view(self, owned: Owned, next_run: datetime | None) -> DiscoveredEntry:
         entry, adoption, job = owned
         state, reason = self._state(owned)
         is_owned = entry.marker is not None or (adoption is not None and adoption.is_owned)
@@ -104,7 +114,7 @@ class NodeEntries:
             schedule=entry.schedule,
             timezone=entry.timezone,
             command=entry.command,
-            next_run=iso_or_none(_next_run(owned, now)),
+            next_run=iso_or_none(next_run),
             state=state,
             reason=reason,
             job=job.name if job else None,
@@ -217,7 +227,7 @@ class Fleet:
         at = self._services.clock.now()
         replies = await asyncio.gather(*(self._hosts.scan(it, scan) for scan, it in scans.items()))
         return {
-            name: Reading(reply, at, _steps(adoptions.get(name, ())))
+            name: Reading(reply, at, _steps(adoptions.get(name, ())), views={})
             for found in replies
             async for name, reply in paced(found.items())
         }
