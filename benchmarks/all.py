@@ -41,6 +41,7 @@ PROGRAMS = (
     Program("fleet/compare.py", None, "--autonomous --only burst"),
     Program("fleet/backlog.py", "--only worker-cut fleet-off --workers 3 --minutes 5"),
     Program("scale/table.py", "--only tabs --seconds 3", "--size tenth full"),
+    Program("scale/every_read.py", "--jobs 100 200 --only ^GET|^MCP|doctor"),
     Program("consensus/run.py", "--rounds 1 --seconds 1"),
     Program("runs/run.py", "20", "500"),
     Program("logs/capture.py", "--megabytes 1 --rounds 1"),
