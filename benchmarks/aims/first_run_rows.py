@@ -21,9 +21,9 @@ AIM = 1.25
 SCHEDULED_AFTER_SECONDS = 3
 WITH_SECRET = {"secrets": ["KEY"]}
 CASES = {
-    "scheduled run with a secret": (WITH_SECRET, True, AIM),
-    "manual run with a secret": (WITH_SECRET, False, AIM),
-    "manual run with a limit": ({"limits": {"open_files": 1000}}, False, None),
+    "scheduled run with a secret": (WITH_SECRET, True),
+    "manual run with a secret": (WITH_SECRET, False),
+    "manual run with a limit": ({"limits": {"open_files": 1000}}, False),
 }
 
 
@@ -34,25 +34,26 @@ def first_runs(_setup: Setup) -> Iterator[Row]:
         sides = {"ours": ours, "theirs": theirs}
         for nodes in sides.values():
             nodes.nodes[0].change("PUT", "/api/v1/secrets/KEY", {"value": "not-a-real-key"})
-        for what, (fields, is_scheduled, aim) in CASES.items():
+        for what, (fields, is_scheduled) in CASES.items():
             delay = partial(_delay_ms, fields=fields, is_scheduled=is_scheduled)
             ms = in_turns({name: partial(delay, it) for name, it in sides.items()}, ROUNDS)
             title = f"Delay of a worker's first {what}, to {CONTROL_NAME} (wall time)"
-            yield Row(title, ms["ours"], ms["theirs"], "ms", aim)
+            yield Row(title, ms["ours"], ms["theirs"], "ms", AIM)
 
 
 def _delay_ms(nodes: GrowingFleet, *, fields: dict[str, object], is_scheduled: bool) -> float:
     member, worker = nodes.nodes
-    _restart_worker(nodes)
     name = f"first-{time.time_ns()}"
     witness = Path(nodes.directory, name)
     job = {"name": name, "script": WITNESS % witness, "target": {"nodes": [worker.name]}, **fields}
     if is_scheduled:
+        _restart_worker(nodes)
         due = int(time.time()) + SCHEDULED_AFTER_SECONDS
         schedule = f"{datetime.fromtimestamp(due, UTC):%S %M %H} * * *"
         member.post("/api/v1/jobs", job | {"schedule": schedule, "timezone": "UTC"})
     else:
         member.post("/api/v1/jobs", job)
+        _restart_worker(nodes)
         due = time.time()
         member.post(f"/api/v1/jobs/{name}/run", {})
     (start,) = wait_for(lambda: starts(witness), what="the script")

@@ -234,6 +234,7 @@ class Worker:
         )
         self._agent, self._probe = self._execution.agent, self._execution.probe
         self._attachment.on_file_watches = self._execution.files.update
+        self._attachment.on_python_shim_expected = self._execution.runner.expect_python_shims
         self._attachment.on_duplicate = duplicate.update
         self._attachment.has_autonomous_jobs = (settings.data_dir / AUTONOMOUS_STORE).exists
         self._is_dismissed = asyncio.Event()

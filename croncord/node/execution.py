@@ -26,9 +26,9 @@ from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import configured_files
 from croncord.node.process.runner import ProcessRunner
-from croncord.node.process.zygote_demand import ZygoteDemand
 from croncord.node.shim.kill import boot_id
 from croncord.protocol.ports import ScriptOutputs, SecretStores, Vault
+from croncord.state.cluster.python_shims import PythonShimTargets
 from croncord.state.port import ReplicatedState
 
 
@@ -46,6 +46,19 @@ class Execution(NamedTuple):
     def stop_taking_runs(self) -> None:
         self.probe.withheld = self.probe.pressure = "shutting down"
         self.agent.stop_claiming()
+
+
+def _start_zygote_ahead(name: str, replica: ReplicatedState, runner: ProcessRunner) -> None:
+    """Watch the jobs. A worker knows only some, so its member also sends `expects_python_shim`."""
+    targets = PythonShimTargets()
+
+    def on_state_change(*_: object) -> None:
+        targets.update(replica.state)
+        if targets.include(replica.state, name):
+            runner.expect_python_shims()
+
+    replica.subscribe(on_state_change)
+    replica.on_restored(on_state_change)
 
 
 def build_execution(
@@ -87,10 +100,7 @@ def build_execution(
         node_files=configured_files(settings),
         on_host_shutdown=lambda: execution.stop_taking_runs(),  # noqa: PLW0108  defined below
     )
-    if settings.run_jobs:
-        demand = ZygoteDemand(replica, runner.expect_python_shims)
-        replica.subscribe(demand.on_state_change)
-        replica.on_restored(demand.on_state_change)
+    _start_zygote_ahead(settings.name, replica, runner)
     if (settings.data_dir / AUTONOMOUS_STORE).exists():
         EndedAttempts(runs).keep_room()  # opening the journal needs space too
     journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())

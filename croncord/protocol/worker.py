@@ -315,6 +315,8 @@ class Orders(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     adopted: tuple[str, ...] = ()
     """The IDs of these runs' jobs that have adopted an entry of the worker's host."""
     delegations: DelegationNews | None = None
+    expects_python_shim: bool = False
+    """Whether the worker is a target of some job that needs the Python shim."""
     members: dict[str, str]
     """URLs of the nodes that store logs, by name."""
     member: str = ""

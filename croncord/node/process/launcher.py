@@ -66,6 +66,8 @@ class Launcher:
 
     def expect_python_shims(self) -> None:
         """Start the Python zygote now, so that its first run does not wait for it."""
+        if self._is_python_expected:
+            return
         self._is_python_expected = True
         if self._python is not None:
             with contextlib.suppress(OSError):  # that run tries again, and reports the error

@@ -116,6 +116,7 @@ class Attachment:
         self._on_dismissed = on_dismissed
         self._stores = stores
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
+        self.on_python_shim_expected: Callable[[], None] = lambda: None
         self.on_duplicate: Callable[[bool], None] = lambda _: None
         """Called with True when the cluster refuses this copy, and False when that has ended."""
         self.has_autonomous_jobs: Callable[[], bool] = bool
@@ -403,6 +404,8 @@ class Attachment:
         self._state = state_of(incoming, self._state)
         self.member = incoming.member
         self.adopted_jobs = incoming.adopted
+        if incoming.expects_python_shim:
+            self.on_python_shim_expected()
         self._upstream_runs = {run.id: run for run in incoming.before}
         if incoming.members != self.members:
             self.members = dict(incoming.members)

@@ -63,6 +63,7 @@ from croncord.service.cluster.worker_reports import ReportFilter
 from croncord.service.cluster.worker_token import without_reserved_labels
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.python_shims import PythonShimTargets
 from croncord.state.cluster.worker_orders import OrderChanges, OrderTracker, addresses_of
 from croncord.state.command import Command
 from croncord.state.commands import decode_command
@@ -137,6 +138,7 @@ class WorkerSessions:
         self._members: tuple[int, dict[str, str]] = (0, {})
         self.watches = WatchFeed(replica, clock)
         self.changes = OrderChanges()
+        self.python_shims = PythonShimTargets()
         self.news: dict[OrderTracker, asyncio.Event] = {}
         burst = StartBurst(replica, clock, self.now)
         self.log_queue = RequestQueue(LOGS, clock, burst.is_active)
@@ -156,7 +158,12 @@ class WorkerSessions:
         return self._command_queues.get(type(command), nullcontext())
 
     def _wake_connections(self, *_: object) -> None:
-        for tracker in self.changes.take(self.replica.state, self.members()):
+        state = self.replica.state
+        concerned = self.changes.take(state, self.members())
+        if self.python_shims.update(state):
+            untold = (it for it in self.news if not it.expects_python_shim)
+            concerned.update(it for it in untold if self.python_shims.include(state, it.name))
+        for tracker in concerned:
             self.news[tracker].set()
 
     def now(self) -> datetime:
@@ -363,7 +370,9 @@ class ConnectedWorker:
             if not self._greeting.wants_orders:
                 return
             state = self._sessions.replica.state
-            orders = self._order_tracker.news(state, self._sessions.members())
+            tracker = self._order_tracker
+            tracker.expects_python_shim = self._sessions.python_shims.include(state, self._name)
+            orders = tracker.news(state, self._sessions.members())
             self._sessions.changes.put(self._order_tracker)
             if orders is not None:
                 orders = msgspec.structs.replace(orders, member=self._sessions.name)

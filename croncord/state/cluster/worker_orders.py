@@ -52,6 +52,8 @@ class OrderTracker:
     ) -> None:
         """`active_attempts` are the worker's active attempts. `row` looks up a run in the run history."""
         self.name = name
+        self.expects_python_shim = False
+        """For the next orders. All trackers of a member share one `PythonShimTargets`."""
         self._active_attempts = set(active_attempts)
         self._find_run = row
         self._last_sent: tuple[object, ...] = ()
@@ -88,7 +90,8 @@ class OrderTracker:
         names = sorted({name for job in jobs for name in job.spec.secrets})
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
         versions = {(job.id, job.version) for job in jobs}
-        contents = (state.nodes[self.name], state.level, mine, lost, versions, secrets, members)
+        for_node = (state.nodes[self.name], state.level, members, self.expects_python_shim)
+        contents = (for_node, mine, lost, versions, secrets)
         is_same = delegations is None and contents == self._last_sent
         if is_same and not self._has_absent_run_arrived():
             return None
@@ -105,6 +108,7 @@ class OrderTracker:
             secrets=secrets,
             adopted=tuple(job.id for job in jobs if is_adopted_on(state, self.name, job.id)),
             delegations=delegations,
+            expects_python_shim=self.expects_python_shim,
             members=members,
         )
 

@@ -8,22 +8,21 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 
 import psutil
 import pytest
 from msgspec.structs import replace
 
 import croncord
-from croncord.domain.model import Container, Limits, Parameter
+from croncord.domain.model import Container, Limits, Parameter, Target
 from croncord.node.agent.inputs import Inputs
 from croncord.node.agent.starter import launch_request
 from croncord.node.executors import container
 from croncord.node.process import forker, launcher
 from croncord.node.process.shim_code import copy_code, python_forker
-from croncord.node.process.zygote_demand import ZygoteDemand, needs_python_shim
 from croncord.node.shim.rundir import StartRefused
-from tests.support.builders import Cluster
+from croncord.state.cluster.python_shims import PythonShimTargets, needs_python_shim
+from tests.support.builders import Cluster, node
 from tests.support.prerequisites import needs_compiled_shim
 from tests.support.waiting import HANG_SECONDS
 
@@ -164,19 +163,24 @@ async def test_prediction_agrees_with_the_launcher(bench, fields):
     ],
     ids=str,
 )
-def test_zygote_starts_when_the_node_learns_of_a_job_that_needs_it(fields):
-    cluster, started = Cluster("n1"), []
-    job = cluster.add_job("plain")
-    replica = SimpleNamespace(state=cluster.state)
-    demand = ZygoteDemand(replica, lambda: started.append("first"))
-    cluster.state.jobs["image"] = with_fields(job, container=Container(image="alpine"), **fields)
-    demand.on_state_change()
-    assert started == []
-    for _ in range(2):
-        cluster.state.jobs["other"] = with_fields(job, **fields)
-        demand.on_state_change()
-    ZygoteDemand(replica, lambda: started.append("after a restart")).on_state_change()
-    assert started == ["first", "after a restart"]
+def test_zygote_is_expected_on_the_targets_of_jobs_that_need_it(fields):
+    cluster, targets = Cluster("n1", "n2"), PythonShimTargets()
+    state, job = cluster.state, cluster.add_job("plain")
+    state.nodes["db"] = node("db", labels={"role": "db"})
+
+    def expected_after(**more):
+        state.jobs["other"] = with_fields(job, **fields, **more)
+        has_grown = targets.update(state)
+        return has_grown, {it for it in state.nodes if targets.include(state, it)}
+
+    assert expected_after(container=Container(image="alpine")) == (False, set())
+    assert expected_after(target=Target(nodes=("n2",))) == (True, {"n2"})
+    assert expected_after(target=Target(labels={"role": "db"})) == (True, {"n2", "db"})
+    assert expected_after() == (True, {"n1", "n2", "db"})
+    assert expected_after() == (False, {"n1", "n2", "db"})
+    after_restart = PythonShimTargets()
+    assert after_restart.update(state)
+    assert after_restart.include(state, "n1")
 
 
 def with_fields(job, **fields):
