@@ -9,10 +9,10 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from functools import partial
-from itertools import count
 from pathlib import Path
 
 from comparing import (
+    WAIT_SECONDS_MAX,
     Row,
     Setup,
     compile_sources,
@@ -22,7 +22,7 @@ from comparing import (
     wait_for_rest,
     wait_for_runs,
 )
-from harness import TOKEN, Client, Fleet, FleetNode, daily_job
+from harness import TOKEN, Client, Fleet, FleetNode, daily_job, wait_for
 
 from tests import ROOT
 from tests.support.releases import Release, releases
@@ -61,15 +61,11 @@ def _member(jobs: int, release: Release | None = None) -> Iterator[FleetNode]:
         (node,) = nodes.nodes
         node.release = release
         with nodes:
-            _save(node, jobs)
+            for start in range(0, jobs, 250):
+                batch = [_job(number) for number in range(start, min(jobs, start + 250))]
+                node.post("/api/v1/jobs:apply", {"jobs": batch})
+            wait_for_rest(node.process.pid)
             yield node
-
-
-def _save(node: FleetNode, jobs: int, **fields: str) -> None:
-    for start in range(0, jobs, 250):
-        batch = [_job(number) | fields for number in range(start, min(jobs, start + 250))]
-        node.post("/api/v1/jobs:apply", {"jobs": batch})
-    wait_for_rest(node.process.pid)
 
 
 def _job(number: int) -> dict[str, object]:
@@ -112,23 +108,25 @@ def _children_ms() -> float:
 
 
 def _growth(some: FleetNode, many: FleetNode) -> Iterator[Row]:
-    """Compare lists of jobs whose views are not cached: those of `MANY` exceed the cache."""
-    edits = count()
-
-    def edited_ms(query: str) -> float:
-        _save(some, SOME, description=f"backup, edit {next(edits)}")
-        return _pages_ms(query, some, SOME)
-
-    measures = {f"some {it}": partial(edited_ms, it) for it in QUERIES}
-    measures |= {f"many {it}": partial(_pages_ms, it, many, MANY) for it in QUERIES}
-    used = in_turns(measures, 3)
     for query in QUERIES:
+        pages = partial(_pages_ms, query)
+        used = in_turns({"some": partial(pages, some, SOME), "many": partial(pages, many, MANY)}, 2)
         what = f"All pages of {query} with {MANY:,} jobs, to {SOME:,}"
-        yield Row(what, used[f"many {query}"], used[f"some {query}"], "ms", GROWTH_AIM)
+        yield Row(what, used["many"], used["some"], "ms", GROWTH_AIM)
+
+
+def _empty_cache(node: FleetNode) -> None:
+    """Restart the member. The views of 1,000 jobs stay in its cache, but those of 10,000 may not."""
+    node.stop()
+    node.start()
+    wait_for(node.is_ready, WAIT_SECONDS_MAX, "the member")
+    node.get("/api/v1/jobs?limit=1")
+    wait_for_rest(node.process.pid)
 
 
 def _pages_ms(query: str, node: FleetNode, jobs: int) -> float:
     """Follow `next_cursor` with the default page size."""
+    _empty_cache(node)
     client, names, cursor = Client(node), [], ""
     before = cpu_ms(node.process.pid)
     while cursor is not None:
@@ -151,6 +149,7 @@ def _beside_control(new: FleetNode, old: FleetNode) -> Iterator[Row]:
 
 
 def _command_ms(node: FleetNode) -> float:
+    _empty_cache(node)
     before = cpu_ms(node.process.pid)
     listed = json.loads(_cli(node, "job", "list", "gzip", "--json"))
     used = cpu_ms(node.process.pid) - before
