@@ -21,6 +21,11 @@ if "croncord.features.discovery.host" in sys.orig_argv:
         file.write("started\\n")
 """
 IDLE_SECONDS = 70
+EDITOR = b"""#!/bin/sh
+text=$(sed s/in-spool/edited/ "$1")
+echo "$text" >"$1"
+touch -d '2 seconds' "$1"  # crontab compares whole seconds
+"""
 
 
 @pytest.fixture(scope="module")
@@ -58,8 +63,10 @@ def change_when_idle(node, command, file, *, has_problem=True):
 
 
 def test_saved_user_crontab_is_noticed(node):
-    editor = "EDITOR='sed -i s/in-spool/edited/' crontab -u daemon -e"
-    change_when_idle(node, editor, "daemon")
+    node.put("/usr/local/bin/editor", EDITOR)
+    node("chmod 755 /usr/local/bin/editor")
+    edit = "EDITOR=/usr/local/bin/editor crontab -u daemon -e; crontab -u daemon -l | grep edited"
+    change_when_idle(node, edit, "daemon")
 
 
 def test_edit_in_place_is_noticed(node):
