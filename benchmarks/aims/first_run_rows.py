@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from comparing import Row, Setup, compile_sources, in_turns, wait_for_rest, wait_for_runs
 from harness import WITNESS, GrowingFleet, starts, wait_for
@@ -20,7 +21,7 @@ AIM = 1.25
 """No worse, within the spread of five rounds."""
 SCHEDULED_AFTER_SECONDS = 3
 WITH_SECRET = {"secrets": ["KEY"]}
-CASES = {
+CASES: dict[str, tuple[dict[str, Any], bool]] = {
     "scheduled run with a secret": (WITH_SECRET, True),
     "manual run with a secret": (WITH_SECRET, False),
     "manual run with a limit": ({"limits": {"open_files": 1000}}, False),
@@ -41,14 +42,14 @@ def first_runs(_setup: Setup) -> Iterator[Row]:
             yield Row(title, ms["ours"], ms["theirs"], "ms", AIM)
 
 
-def _delay_ms(nodes: GrowingFleet, *, fields: dict[str, object], is_scheduled: bool) -> float:
+def _delay_ms(nodes: GrowingFleet, *, fields: dict[str, Any], is_scheduled: bool) -> float:
     member, worker = nodes.nodes
     name = f"first-{time.time_ns()}"
     witness = Path(nodes.directory, name)
     job = {"name": name, "script": WITNESS % witness, "target": {"nodes": [worker.name]}, **fields}
     if is_scheduled:
         _restart_worker(nodes)
-        due = int(time.time()) + SCHEDULED_AFTER_SECONDS
+        due = time.time() // 1 + SCHEDULED_AFTER_SECONDS
         schedule = f"{datetime.fromtimestamp(due, UTC):%S %M %H} * * *"
         member.post("/api/v1/jobs", job | {"schedule": schedule, "timezone": "UTC"})
     else:
@@ -58,7 +59,7 @@ def _delay_ms(nodes: GrowingFleet, *, fields: dict[str, object], is_scheduled: b
         member.post(f"/api/v1/jobs/{name}/run", {})
     (start,) = wait_for(lambda: starts(witness), what="the script")
     wait_for_runs(member)
-    return 1000 * (start.at - due)
+    return 1000 * float(start.at - due)
 
 
 def _restart_worker(nodes: GrowingFleet) -> None:
