@@ -2,7 +2,8 @@
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from datetime import datetime
 from functools import cached_property
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -26,6 +27,26 @@ _BY_NAME: Final = attrgetter("name", "key")
 _Severity = tuple[bool, int, int, float, str, str]
 
 
+class Share:
+    """Some failures of a row, as sets that a request can use without going through them."""
+
+    def __init__(self, failures: Iterable[CurrentFailure]) -> None:
+        self.by_run: dict[str, CurrentFailure] = {}
+        """By run ID, newest first."""
+        self.job_ids: set[str] = set()
+        self.lost_runs: set[str] = set()
+        self.runs_elsewhere: set[str] = set()
+        """Those of heartbeat jobs, and those whose node has not reported."""
+        for it in failures:
+            run = it.entry.run
+            self.by_run[run.id] = it
+            self.job_ids.add(it.entry.job_id)
+            if run.state is RunState.LOST:
+                self.lost_runs.add(run.id)
+            if it.job.spec.heartbeat or it.entry.silence:
+                self.runs_elsewhere.add(run.id)
+
+
 @dataclass
 class ProblemRow:
     """A problem with its consequences, or the failures with one cause."""
@@ -36,6 +57,7 @@ class ProblemRow:
     failures: Sequence[CurrentFailure] = ()
     """Newest first."""
     consequences: Sequence[Problem] = ()
+    _shares: dict[frozenset[str] | None, Share] = field(default_factory=dict)
 
     @property
     def problems(self) -> Sequence[Problem]:
@@ -59,6 +81,25 @@ class ProblemRow:
         """The jobs of its failures and consequences, sorted."""
         failed = {it.job.spec.name for it in self.failures}
         return sorted(failed | {it.name for it in self.consequences})
+
+    @cached_property
+    def since(self) -> datetime | None:
+        return self.lead.since if self.lead else min(map(attrgetter("entry.since"), self.failures))
+
+    @cached_property
+    def acknowledged_failures(self) -> int:
+        return len([it for it in self.failures if it.entry.acknowledgment])
+
+    def share(self, job_ids: frozenset[str] | None) -> Share:
+        """Return the failures of these jobs, or of all, that are acknowledged or not like the row."""
+        if job_ids not in self._shares:
+            alike = self.failures
+            if not self.is_acknowledged:
+                alike = [it for it in alike if it.entry.acknowledgment is None]
+            if job_ids is not None:
+                alike = [it for it in alike if it.entry.job_id in job_ids]
+            self._shares = {job_ids: Share(alike)}
+        return self._shares[job_ids]
 
 
 class RowKey(NamedTuple):

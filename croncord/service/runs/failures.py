@@ -1,6 +1,6 @@
 """Open failures, and their groups by cause."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from croncord.clock.pacing import paced
@@ -67,17 +67,17 @@ class FailureService:
             found += await self.index.of_job(caller, job_id)
         return sorted(found, key=OLDEST_FIRST, reverse=True)
 
-    async def gives_up(self, failures: Iterable[CurrentFailure]) -> bool:
+    async def gives_up(self, by_run: Mapping[str, CurrentFailure]) -> bool:
         """Whether `would_give_up` is true of any. Usually it is of none, so that is cached."""
         state, now = self._state_client.state, self._state_client.now()
         tables = state.nodes.digest, PAUSE_DETAILS.of(state).digest
         stamp = state.level, state.definitions_stamp, tables, now.timestamp() // 60
         size = _ROUTINE_BYTES * len(state.failures)
         routine = self._state_client.cache.get(("routine failures",), stamp, set[str], size)
-        async for it in paced([it.entry for it in failures if it.entry.run.id not in routine]):
-            if would_give_up(state, it, now):
+        async for run_id in paced(by_run.keys() - routine):
+            if would_give_up(state, by_run[run_id].entry, now):
                 return True
-            routine.add(it.run.id)
+            routine.add(run_id)
         return False
 
     async def grouped(
@@ -104,7 +104,7 @@ class FailureService:
             runs=len(members),
             since=iso_utc(min(it.entry.since for it in members)),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
-            gives_up=await self.gives_up(members),
+            gives_up=await self.gives_up({it.run.id: it for it in members}),
             failures=[
                 self._view(caller, it) async for it in paced(members[: ops.FAILURES_IN_GROUP])
             ],

@@ -150,7 +150,7 @@ class FailurePages:
             return no_longer_listed(given)
         subject = Subject(
             _names(in_row.problems, [it.job.name for it in failures]),
-            gives_up=await services.failures.gives_up(failures),
+            gives_up=await services.failures.gives_up({it.run.id: it for it in failures}),
             has_failures=bool(failures),
         )
         return await acknowledgment_page(self._frame, request, subject, given, error)

@@ -71,7 +71,7 @@ async def details_of(
         line = view.message or wording.failure_line(view)
         is_blocked = view.rerun or services.failures.cannot_rerun(it.entry, is_by_id=True)
         may_rerun = views.may_change(it) and not is_blocked
-        gives_up = await services.failures.gives_up([it])
+        gives_up = await services.failures.gives_up({it.run.id: it})
         members.append(Member(view, line, may_rerun, may_acknowledge, gives_up))
     newest = row.failures[:_EXAMINED]
     step = next((it for it in newest if it.job.spec.after or state.jobs_after(it.job.name)), None)

@@ -1,35 +1,31 @@
 """What `problem_list.html` shows of each row, and what the row's buttons select."""
 
-from collections.abc import Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
-from operator import attrgetter
 from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status_style import look
 from croncord.operations.failures import FailuresQuery, FailureView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.problems.failure_index import CurrentFailure
-from croncord.service.problems.grouping import ProblemRow
+from croncord.service.problems.grouping import ProblemRow, Share
 from croncord.service.problems.kinds import AWAITED_KIND, KINDS, label_of
 from croncord.service.problems.problem import Problem
 from croncord.service.problems.rows import Rows
 from croncord.service.problems.service import may_acknowledge, occurrence_of
 from croncord.state.failures.giving_up import is_given_up
 from croncord.state.notifications.outbox import is_muted
-from croncord.text.timestamps import iso_utc
+from croncord.text.timestamps import iso_or_none, iso_utc
 from croncord.web.pages.problems import wording
 from croncord.web.query import address, job_path
 
 _FOLDED_MAX: Final = 5
-_SINCE: Final = attrgetter("entry.since")
 Fields = Mapping[str, str | Sequence[str]]
 
 
@@ -129,7 +125,7 @@ class RowViews:
     async def view(self, row: ProblemRow, by: Literal["row", "group"] = "row") -> RowView:
         """`by` is the parameter that selects it."""
         is_acknowledged, names = row.is_acknowledged, row.job_names
-        mine = self._changeable(row.failures, is_acknowledged=is_acknowledged)
+        mine = row.share(self._changeable_jobs)
         fields = {**self._filters.fields, by: row.id, "acknowledged": "true" * is_acknowledged}
         details_path = address("/problems" if by == "row" else "/failures", fields)
         job = self._only_job(row, names)
@@ -139,7 +135,7 @@ class RowViews:
             id=f"{'acknowledged' if is_acknowledged else 'problem'}-{row.id}",
             name=row.lead.name if row.lead else wording.list_names(names),
             headline=headline,
-            since=_since(row),
+            since=iso_or_none(row.since) or "",
             remarks=remarks,
             details_path=details_path,
             affected=len(names) if row.lead and not job else 0,
@@ -147,14 +143,14 @@ class RowViews:
             is_muted=job is not None and is_muted(self._state, job),
             run_id=row.lead.run_id if row.lead else row.failures[0].run.id,
             rerun_id=next(iter(active.values()), ""),
-            reruns=self._count_reruns([it for it in mine if it.entry.run.id not in active]),
-            has_lost_runs=RunState.LOST in {it.entry.run.state for it in mine},
+            reruns=self._count_reruns(mine, active),
+            has_lost_runs=bool(mine.lost_runs),
             job_action=KINDS[row.lead.kind].action if row.lead else "",
             selection=_selection(row, fields),
             may_acknowledge=self._may_acknowledge(row, mine, is_acknowledged=is_acknowledged),
-            gives_up=not is_acknowledged and await self._services.failures.gives_up(mine),
+            gives_up=not is_acknowledged and await self._services.failures.gives_up(mine.by_run),
             acknowledged=self._acknowledged(row) if is_acknowledged else None,
-            acknowledged_failures=len([it for it in row.failures if it.entry.acknowledgment]),
+            acknowledged_failures=row.acknowledged_failures,
         )
 
     async def _describe(
@@ -174,16 +170,8 @@ class RowViews:
     def may_change(self, failure: CurrentFailure) -> bool:
         return self._caller.may_job("run", failure.job.spec.tags)
 
-    def _changeable(
-        self, failures: Sequence[CurrentFailure], *, is_acknowledged: bool
-    ) -> list[CurrentFailure]:
-        alike = [it for it in failures if (it.entry.acknowledgment is not None) == is_acknowledged]
-        if (job_ids := self._changeable_jobs) is None:
-            return alike
-        return [it for it in alike if it.job.id in job_ids]
-
     @cached_property
-    def _changeable_jobs(self) -> AbstractSet[str] | None:
+    def _changeable_jobs(self) -> frozenset[str] | None:
         """None stands for all jobs."""
         if self._caller.may_job("run", ()):
             return None
@@ -193,10 +181,8 @@ class RowViews:
             frozenset(it for it in tags if self._caller.may_job("run", [it]))
         )
 
-    def _may_acknowledge(
-        self, row: ProblemRow, mine: Sequence[CurrentFailure], *, is_acknowledged: bool
-    ) -> bool:
-        if mine and self._state.has(Rule.JOB_RESULTS):
+    def _may_acknowledge(self, row: ProblemRow, mine: Share, *, is_acknowledged: bool) -> bool:
+        if mine.by_run and self._state.has(Rule.JOB_RESULTS):
             return True
         alike = (it for it in row.problems if (it.acknowledgment is not None) == is_acknowledged)
         return any(may_acknowledge(self._state, self._caller, it) for it in alike)
@@ -215,25 +201,24 @@ class RowViews:
         icon, tone = ("failed", "bad") if row.is_bad else ("warning", "warn")
         return Headline(icon, tone, label_of(lead), title, lead.path, line)
 
-    @cached_property
-    def _active_jobs(self) -> set[str]:
-        return {it.job_id for it in self._state.open_runs.values()}
-
-    async def _active_reruns(self, failures: Sequence[CurrentFailure]) -> dict[str, str]:
+    async def _active_reruns(self, mine: Share) -> dict[str, str]:
         """Return the IDs of the queued and running reruns, by those of the failed runs."""
-        jobs = self._active_jobs
-        return {
-            it.run.id: run_id
-            async for it in paced([it for it in failures if it.job.id in jobs])
-            if (run_id := it.active_rerun(self._state))
-        }
+        active, index = {}, self._services.failures.index
+        async for job_id in paced(sorted(mine.job_ids.intersection(self._state.jobs_with_runs()))):
+            async for it in paced(await index.of_job(self._caller, job_id)):
+                if it.run.id in mine.by_run and (run_id := it.active_rerun(self._state)):
+                    active[it.run.id] = run_id
+        return active
 
-    def _count_reruns(self, failures: Sequence[CurrentFailure]) -> int:
+    def _count_reruns(self, mine: Share, active: Iterable[str]) -> int:
         """Read run records only until one is found that can be repeated."""
-        possible = [it.entry for it in failures if not it.job.spec.heartbeat]
-        if self._state.delegations or self._state.failures.silent_counts:
-            possible = [it for it in possible if not may_be_reported(self._state, it)]
-        return 0 if all(map(self._services.failures.cannot_rerun, possible)) else len(possible)
+        lost = (mine.by_run[it] for it in mine.lost_runs & self._state.lost.stamps.keys())
+        awaited = (it.run.id for it in lost if may_be_reported(self._state, it.entry))
+        left_out = mine.runs_elsewhere.union(awaited, active)
+        possible = (it.entry for run_id, it in mine.by_run.items() if run_id not in left_out)
+        if all(map(self._services.failures.cannot_rerun, possible)):
+            return 0
+        return len(mine.by_run) - len(left_out)
 
     def _acknowledged(self, row: ProblemRow) -> Acknowledged | None:
         if row.lead and (known := row.lead.acknowledgment):
@@ -260,11 +245,6 @@ def _remarks(row: ProblemRow, first: FailureView) -> list[str]:
         return []
     times = f"{first.count:,} times" if first.count > 1 else ""
     return [*filter(None, (times, first.work, "late" if row.consequences else ""))]
-
-
-def _since(row: ProblemRow) -> str:
-    since = row.lead.since if row.lead else min(map(_SINCE, row.failures))
-    return iso_utc(since) if since else ""
 
 
 def _selection(row: ProblemRow, fields: Fields) -> Selection:
