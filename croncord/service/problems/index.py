@@ -1,7 +1,7 @@
 """The open problems by kind, for readers that ask on every request, such as the page header."""
 
 from collections import OrderedDict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
@@ -39,8 +39,8 @@ class ProblemIndex:
         self._now = now
         self._groups: dict[Group, dict[str, Problem]] = {it: {} for it in GROUPS}
         self._by_job: dict[str, list[Problem]] = {}
-        self.stamps: dict[str, object] = {}
-        """By job ID, an object that is replaced whenever `of_job` changes."""
+        self.stamps: dict[str, Hashable] = {}
+        """By job ID. One changes with the job's problems, and with who may see them."""
         self._changed: OrderedDict[str, None] = OrderedDict()
         self._changes = ProblemChanges()
 
@@ -102,7 +102,8 @@ class ProblemIndex:
             job_id, _none = self._changed.popitem(last=False)
             job = state.jobs.get(job_id)
             found = self._source.of_job(state, job, now) if job else []
-            if found == self._by_job.get(job_id):
+            stamp = (*found, job.spec.tags) if job and found else None
+            if stamp == self.stamps.get(job_id):
                 continue
             self.stamps.pop(job_id, None)
             for it in self._by_job.pop(job_id, ()):
@@ -110,7 +111,7 @@ class ProblemIndex:
             for it in found:
                 self._groups[_group(it)][job_id] = it
             if found:
-                self._by_job[job_id], self.stamps[job_id] = found, object()
+                self._by_job[job_id], self.stamps[job_id] = found, stamp
 
 
 def _group(problem: Problem) -> Group:

@@ -120,15 +120,11 @@ class Findings:
             if job := state.jobs.get(job_id):
                 listed |= {it.key: it for it in self._problems.of_job(state, job, now)}
         over = {key: _from_alert(key, it) for key, it in alerts.items() if key not in listed}
-        problems = {
-            key: self._with_cause(state, it) async for key, it in paced((listed | over).items())
-        }
-        needed = NeededNodes(state)
-        node_alerts = {
-            it.job_id: needed.alert_of(it.job_id)
-            async for it in paced(problems.values())
-            if it.kind == "failure" and it.cause == NODES
-        }
+        needed, problems, node_alerts = NeededNodes(state), {}, {}
+        async for key, it in paced((listed | over).items()):
+            problems[key] = self._with_cause(state, it)
+            if problems[key].cause == NODES and it.kind == "failure":
+                node_alerts[it.job_id] = needed.alert_of(it.job_id)
         found = {}
         async for key, it in paced(problems.items()):
             job, node_alert = notified_job(state, it.job_id), node_alerts.get(it.job_id)

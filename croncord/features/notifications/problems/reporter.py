@@ -145,9 +145,8 @@ class Report:
             for key, row in (await self._send(channel, batch)).items():
                 heard.put(key, row, is_named=key in heard.named)
                 keys[key] = None
-        async for key in paced(keys):
-            if heard.rows.get(key) != known.get(key):
-                self._parts.append(("reported", (f"{channel}/{key}", heard.rows.get(key))))
+        changed = [key for key in keys if heard.rows.get(key) != known.get(key)]
+        self._parts += [("reported", (f"{channel}/{key}", heard.rows.get(key))) for key in changed]
         self._parts += [("taken_over", it) for it in taken_over]
 
     def _due_batches(self, heard: timing.ChannelRows) -> list[timing.Batch]:

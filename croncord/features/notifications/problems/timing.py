@@ -150,7 +150,7 @@ class ChannelRows:
         self._alike: dict[_Timing, dict[str, Reported]] = {}
 
     def put(self, key: str, row: Reported | None, *, is_named: bool) -> None:
-        if row is self.rows.get(key) and is_named == (key in self.named):
+        if row == self.rows.get(key) and is_named == (key in self.named):
             return
         self.named.discard(key)
         if old := self._timings.pop(key, None):
