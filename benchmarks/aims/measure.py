@@ -29,6 +29,7 @@ sys.path += [
 import dkron_rows
 import first_run_rows
 import growth_rows
+import incident_rows
 import process_rows
 import read_rows
 import search_rows
@@ -45,6 +46,7 @@ GROUPS: dict[str, Callable[[Setup], Iterable[Row]]] = {
     "cli": process_rows.commands,
     "search": search_rows.searches,
     "idle": process_rows.footprints,
+    "incident": incident_rows.incident,
     "workflows": growth_rows.workflows,
     "item": growth_rows.item_page,
     "files": growth_rows.file_waits,
