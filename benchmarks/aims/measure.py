@@ -28,6 +28,7 @@ sys.path += [
 # Found by the line above.
 import dkron_rows
 import first_run_rows
+import forecast_rows
 import growth_rows
 import incident_rows
 import process_rows
@@ -51,6 +52,8 @@ GROUPS: dict[str, Callable[[Setup], Iterable[Row]]] = {
     "item": growth_rows.item_page,
     "files": growth_rows.file_waits,
     "every-node": growth_rows.every_node,
+    "forecast": forecast_rows.forecasts,
+    "tab-log": forecast_rows.open_tab,
     "git": growth_rows.commits,
     "first-run": first_run_rows.first_runs,
     "distant": start_rows.distant_nodes,
