@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -9,6 +10,8 @@ from msgspec.structs import replace
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import JobSpec
+from croncord.features.timeline.operations import TimelineQuery as RowsQuery
+from croncord.features.timeline.service import JobTimelineService
 from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import compile_schedule, cron
 from croncord.service import Caller
@@ -90,6 +93,41 @@ def test_reads_after_a_change_cost_the_same_among_many_jobs():
     allowance = {"coming": 50, "coverage": 50, "ahead": 5 * listed}
     grown = {key: (few[key], it) for key, it in many.items() if it > few[key] + allowance[key[0]]}
     assert not grown
+
+
+@pytest.mark.parametrize("view", ["limited", "tag"])
+async def test_a_new_job_makes_no_view_count_the_others_again(view, monkeypatch):
+    (caller, tags), seen = VIEWS[view], set()
+    with fast_directory() as directory:
+        backend = await Backend.open(directory)
+        timeline, rows = (backend.services.get(it) for it in (TimelineService, JobTimelineService))
+        tomorrow = RowsQuery(tag=tags, since=backend.clock.now() + timedelta(days=1), limit=1)
+
+        async def read():
+            await timeline.last_day(caller, tags)
+            await timeline.failed_jobs(caller, tags)
+            await rows.rows(caller, tomorrow)
+
+        def cells(day, job_ids, cells=backend.run_history.totals._cells):
+            seen.update(job_ids)
+            return cells(day, job_ids)
+
+        def timetable(job, calendars):
+            seen.add(job.id)
+            return Timetable(job, calendars)
+
+        monkeypatch.setattr("croncord.service.jobs.timeline.FRESH_SECONDS", (3600, 3600))
+        now = backend.clock.now()
+        monkeypatch.setattr(backend.services.state_client, "now", lambda: now)
+        for number in range(10):
+            await backend.job(f"job-{number}", schedule="@hourly", tags=["team"])
+        await read()
+        new = await backend.job("a new job", schedule="@hourly", tags=["team"])
+        monkeypatch.setattr(backend.run_history.totals, "_cells", cells)
+        monkeypatch.setattr("croncord.features.timeline.plan.Timetable", timetable)
+        await read()
+        await backend.close()
+    assert seen == {new.id}
 
 
 def test_croniter_parses_each_field_once(monkeypatch):

@@ -14,8 +14,11 @@ from croncord.features.timeline.operations import Interval
 from croncord.features.timeline.window import BAR_BYTES, RUNS_MAX, Window
 from croncord.schedule import zone_info
 from croncord.service.cache import Cache
+from croncord.state.business_days import timetables_stamp
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
+
+_FIRST_BYTES = 120
 
 
 class Plan:
@@ -28,6 +31,10 @@ class Plan:
         self._start = max(window.start, now)
         self._blocked: dict[tuple[str, ...], list[Interval]] = {(): []}
         self._first: dict[Hashable, datetime | None] = {}
+        self._first_by_job: dict[str, tuple[Job, datetime | None]] = {}
+        if window.start >= now:  # `next_due` is no help there, and each refresh asks for the same
+            key, size = ("timeline first runs", window), _FIRST_BYTES * len(state.jobs)
+            self._first_by_job = cache.get(key, timetables_stamp(state), dict, size)
         self._ticks_from: dict[tuple[Hashable, datetime], list[datetime]] = {}
         self._bands: dict[tuple[Hashable, datetime], list[Interval]] = {}
 
@@ -43,6 +50,12 @@ class Plan:
             blocked = await self.blocked(job) if job.spec.calendars else None
             if not (blocked and any(it.start <= due < it.end for it in blocked)):
                 return due
+        known = self._first_by_job.get(job.id)
+        if known is None or known[0] is not job:
+            known = self._first_by_job[job.id] = job, await self._search_first(job)
+        return known[1]
+
+    async def _search_first(self, job: Job) -> datetime | None:
         await checkpoint()
         key = Timetable(job, self._state.calendars).key
         if key not in self._first:

@@ -14,6 +14,7 @@ from croncord.features.timeline.operations import TimelineQuery
 from croncord.features.timeline.plan import Plan
 from croncord.features.timeline.service import JobTimelineService
 from croncord.features.timeline.window import CELLS, Window
+from croncord.service.cache import Cache
 from tests.support.backend.past_runs import record_run
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -243,7 +244,7 @@ async def test_the_next_run_is_that_of_the_timetable_and_rarely_computed(monkeyp
             now = backend.clock.now()
             week = Plan(
                 backend.state,
-                backend.services.cache,
+                Cache(),
                 Window(now - ago, now + 168 * HOUR),
                 now - ago,
             )

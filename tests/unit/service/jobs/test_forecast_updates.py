@@ -155,3 +155,26 @@ async def test_a_time_zone_that_this_node_lacks_breaks_no_forecast(page_client, 
     state.put_job(replace(job, spec=replace(job.spec, timezone="Mars/Olympus")))
     assert "on mars" in await page_client.text("/")
     assert "No scheduled runs" in await page_client.text("/day")
+
+
+@pytest.mark.parametrize("corrected_max", [0, 100])
+async def test_past_runs_follow_the_jobs_that_join_and_leave_a_view(
+    backend, monkeypatch, corrected_max
+):
+    monkeypatch.setattr("croncord.service.jobs.timeline._CORRECTED_JOBS_MAX", corrected_max)
+    timeline, ids = backend.services.get(TimelineService), {}
+    for name, tag, failures in (("stays", "a", 1), ("leaves", "a", 2), ("joins", "b", 4)):
+        ids[name] = (await backend.job(name, tags=[tag], schedule="@manual")).id
+        for _ in range(failures):
+            await backend.ran(name, state="failed")
+
+    async def shown():
+        steps = (await timeline.last_day(TEAM, ())).steps
+        failed = await timeline.failed_jobs(TEAM, ())
+        return sum(it.states.get("failed", 0) for it in steps), {*failed}
+
+    assert await shown() == (3, {ids["stays"], ids["leaves"]})
+    await backend.services.jobs.patch(ADMIN, "leaves", {"tags": ["b"]})
+    assert await shown() == (1, {ids["stays"]})
+    await backend.services.jobs.patch(ADMIN, "joins", {"tags": ["a"]})
+    assert await shown() == (5, {ids["stays"], ids["joins"]})
