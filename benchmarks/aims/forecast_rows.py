@@ -94,11 +94,11 @@ def _after_an_edit(nodes: Fleet) -> Iterator[Row]:
         assert is_listed or path == "/day", f"{path} lacks the next run of the edited job"
         return used
 
-    def after_creation_ms() -> float:
+    def after_creation_ms(browser: Client) -> float:
         job = {"name": f"new-{next(numbers)}", "script": "true", "tags": ["team0"]}
         client.raw("POST", "/api/v1/jobs", job)
         time.sleep(0.1)
-        return request_ms(pid, lambda: limited.raw("GET", "/"))
+        return request_ms(pid, lambda: browser.raw("GET", "/"))
 
     for what, browser, path in (
         ("Overview", admin, "/"),
@@ -113,9 +113,12 @@ def _after_an_edit(nodes: Fleet) -> Iterator[Row]:
             "edit": partial(after_edit_ms, browser, path),
             "run": partial(unrelated.request_ms, browser, path),
         }
-        used = in_turns(measures, ROUNDS)
-        yield Row(f"{what} after an edit, to after a run, {JOBS:,} jobs", *used.values(), "ms", 4)
-    measures = {"new": after_creation_ms, "run": partial(unrelated.request_ms, limited, "/")}
+        edited, run = in_turns(measures, ROUNDS).values()
+        yield Row(f"{what} after an edit, to after a run, {JOBS:,} jobs", edited, run, "ms", 4)
+    measures = {
+        "new": partial(after_creation_ms, limited),
+        "run": partial(unrelated.request_ms, limited, "/"),
+    }
     new, run = in_turns(measures, ROUNDS).values()
     yield Row("Overview of a limited account after a new job, to after a run", new, run, "ms", 4)
     before = client.call("GET", "/api/v1/timeline/ahead")
