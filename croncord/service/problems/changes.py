@@ -85,6 +85,7 @@ class ProblemChanges:
 
     def __init__(self) -> None:
         self._shared_stamp: object = None
+        self._minute = 0.0
         self._wholes: dict[_Table, object] = {}
         self._changed_keys = {it: ChangedKeys() for it in _TABLES}
 
@@ -101,10 +102,14 @@ class ProblemChanges:
     ) -> list[str]:
         """Return the IDs of the jobs whose problems may have changed since the last call."""
         changed: list[str] = []
-        shared_stamp = _shared_stamp(state, now)
+        shared_stamp = _shared_stamp(state)
         if shared_stamp != self._shared_stamp:
             self._shared_stamp = shared_stamp
             changed += all_jobs()
+        elif _minute(now) != self._minute:
+            jobs = filter(None, map(state.jobs.get, all_jobs()))
+            changed += [it.id for it in jobs if _depends_on_time(state, it)]
+        self._minute = _minute(now)
         for table in _TABLES:
             changed += self._changed_in(state, table)
         return changed
@@ -117,11 +122,11 @@ class ProblemChanges:
         return self._changed_keys[table].since_last(table.by_job(state))
 
 
-def _shared_stamp(state: ClusterState, now: datetime) -> object:
+def _shared_stamp(state: ClusterState) -> object:
     """Return a stamp of the inputs whose changes count for all jobs."""
     # Before failures have a table of their own, any change of the state may affect them.
     basis = state.level if state.has(Rule.OPEN_FAILURES) else state.digest()
-    return basis, _minute(now), [table.whole(state) for table in _TABLES if table.by_job is None]
+    return basis, [table.whole(state) for table in _TABLES if table.by_job is None]
 
 
 def _depends_on_time(state: ClusterState, job: Job) -> bool:

@@ -25,7 +25,7 @@ from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.changed_keys import ChangedKeys
 from croncord.service.problems.masking import mask_of_run, masked_cause
 from croncord.service.state_client import StateClient
-from croncord.state.failures.reading import failing_job_set, failures_of, is_failing
+from croncord.state.failures.reading import can_expire, failing_job_set, failures_of, is_failing
 from croncord.state.state import ClusterState
 
 
@@ -86,7 +86,9 @@ class FailureIndex:
         """By job ID, an object that is replaced whenever `of_job` changes."""
         self._by_job: dict[str, _OfJob] = {}
         self._by_cause: dict[tuple[str, bool], set[str]] = {}
-        self._unacknowledged: defaultdict[RunState, set[str]] = defaultdict(set)
+        self._lasting: defaultdict[RunState, set[str]] = defaultdict(set)
+        """The jobs with a failure that cannot expire, by its state."""
+        self._expiring: set[str] = set()
         self._naming_upstream: set[str] = set()
         """The jobs of whose causes a limited caller may know less."""
         self._without_record: dict[str, list[str]] = {}
@@ -134,9 +136,8 @@ class FailureIndex:
     async def failing_jobs(self, now: datetime) -> dict[RunState, AbstractSet[str]]:
         """Return the IDs of the jobs that still fail, visible or not, by the states of those runs."""
         state = self._state_client.state
-        found = defaultdict(set, {it: set(jobs) for it, jobs in self._unacknowledged.items()})
-        acknowledged = (jobs for (_, is_so), jobs in self._by_cause.items() if is_so)
-        async for job_id in paced(set[str]().union(*acknowledged)):
+        found = defaultdict(set, {it: set(jobs) for it, jobs in self._lasting.items()})
+        async for job_id in paced([*self._expiring]):
             for it in self._by_job.get(job_id, _NOTHING).failures:
                 if is_failing(state, it.entry, now):
                     found[it.run.state].add(job_id)
@@ -207,8 +208,7 @@ class FailureIndex:
         for it in new.failures:
             is_acknowledged = it.entry.acknowledgment is not None
             self._by_cause.setdefault((it.cause.id, is_acknowledged), set()).add(job_id)
-            if not is_acknowledged:
-                self._unacknowledged[it.run.state].add(job_id)
+            (self._expiring if can_expire(it.entry) else self._lasting[it.run.state]).add(job_id)
             if not it.entry.is_overflow and (it.run.id, it.run.state) not in new.recorded:
                 self._without_record.setdefault(job_id, []).append(it.run.id)
         if any(it.may_name_upstream for it in new.recorded.values()):
@@ -220,7 +220,7 @@ class FailureIndex:
             self._by_cause[key].remove(job_id)
             if not self._by_cause[key]:
                 del self._by_cause[key]
-        for jobs in (*self._unacknowledged.values(), self._naming_upstream):
+        for jobs in (*self._lasting.values(), self._expiring, self._naming_upstream):
             jobs.discard(job_id)
         self.stamps.pop(job_id, None)
         self._without_record.pop(job_id, None)

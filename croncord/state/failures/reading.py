@@ -52,10 +52,15 @@ def still_failing(state: ClusterState, job: Job, now: datetime) -> list[OpenFail
     return [it for it in failures_of(state, job) if is_failing(state, it, now)]
 
 
-def is_failing(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+def can_expire(failure: OpenFailure) -> bool:
+    """Whether it stops counting after a time or a success, although it stays listed."""
     known = failure.acknowledgment
     # Routine work counts even if its date is given up: that does not show that the job works.
-    if known is None or known.only_silences or known.is_routine:
+    return known is not None and not known.only_silences and not known.is_routine
+
+
+def is_failing(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+    if not can_expire(failure):
         return True
     if now - failure.failed_at > GIVEN_UP_WINDOW:
         return False
