@@ -116,7 +116,9 @@ def incident(_setup: Setup) -> Iterator[Row]:
         yield from _pages(members, _Member.after_run_ms, situation)
         yield from _pages(members, _Member.after_failure_ms, f"{situation} and a new one")
         many, one = _percent_while_failing(members)
-        yield Row(f"Leader with {situation} and a new one each second, to one", many, one, "% core", 2.5)
+        yield Row(
+            f"Leader with {situation} and a new one each second, to one", many, one, "% core", 2.5
+        )
 
 
 def _pages(

@@ -18,6 +18,7 @@ from tests.support.backend.listed_hosts import ListedHosts, finish_moves
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.web.api_client import api_client
+from tests.support.web.page_client import open_pages
 
 pytestmark = pytest.mark.guard
 
@@ -154,3 +155,17 @@ async def test_an_audit_export_is_written_by_pages(kind, monkeypatch):
         text = await (await api.ask("GET", f"/api/v1/audit?format={kind}")).text()
     assert text.count("job-0") > 50
     assert 0 < len(writes) <= 2
+
+
+async def test_a_log_search_reads_the_nodes_as_often_for_many_hits(monkeypatch):
+    async with backend_with(1) as backend, open_pages(backend) as pages:
+        await pages.sign_in()
+        await backend.ran("job-0", b"once\n")
+        for _ in range(20):
+            await backend.ran("job-0", b"often\n")
+        reads, peers = [], backend.services.cluster.peers
+        monkeypatch.setattr(backend.services.cluster, "peers", lambda: reads.append(1) or peers())
+        assert (await pages.text("/logs?q=once")).count("<mark>") == 1
+        for_one = len(reads)
+        assert (await pages.text("/logs?q=often")).count("<mark>") == 20
+        assert len(reads) == 2 * for_one > 0

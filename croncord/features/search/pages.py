@@ -164,13 +164,13 @@ class LogSearch:
                         summary = hit
                         continue
                     if (hit.run, hit.attempt) != (block[0].run, block[0].attempt):
-                        yield self._block(request, block)
+                        yield await self._block(request, block)
                         block = []
                     block.append(hit)
         except CronCordError as error:
             search_error = error  # shown after the partial results
         if block:
-            yield self._block(request, block)
+            yield await self._block(request, block)
         cursor = summary and summary.next_cursor
         end = {
             "found": bool(block),
@@ -180,10 +180,10 @@ class LogSearch:
             if cursor
             else "",
         }
-        yield self._render(request, "logs_end.html", end)
+        yield await self._render(request, "logs_end.html", end)
         yield after.encode()
 
-    def _block(self, request: web.Request, hits: list[Hit]) -> bytes:
+    async def _block(self, request: web.Request, hits: list[Hit]) -> bytes:
         stream = request.query.get("stream", "")
         where = {"attempt": str(hits[0].attempt), "stream": stream if stream in _STREAMS else ""}
         path = f"/runs/{hits[0].run}"
@@ -202,10 +202,12 @@ class LogSearch:
                 ),
             )
         shown = [lines[number] for number in sorted(lines)]
-        return self._render(request, "logs_hits.html", {"lines": shown, "run": hits[0]})
+        return await self._render(request, "logs_hits.html", {"lines": shown, "run": hits[0]})
 
-    def _render(self, request: web.Request, template: str, context: Mapping[str, Any]) -> bytes:
-        return (self._frame.fragment(request, template, context).text or "").encode()
+    async def _render(
+        self, request: web.Request, template: str, context: Mapping[str, Any]
+    ) -> bytes:
+        return (await self._frame.render(request, template, context)).encode()
 
 
 def _stream_named(name: str) -> Literal["", "stdout", "stderr"]:

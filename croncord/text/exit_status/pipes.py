@@ -111,6 +111,7 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
 
 
 def _may_have_pipe(script: str) -> bool:
+    # After a backslash, `||` is a literal bar and a pipe.
     return "\\|" in script or "|" in script.replace("||", "")
 
 
