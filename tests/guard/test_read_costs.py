@@ -141,7 +141,7 @@ async def test_a_further_page_of_discovered_entries_compares_only_those_that_hav
 
 
 @pytest.mark.parametrize("kind", ["csv", "ndjson"])
-async def test_an_audit_export_is_written_by_pages(kind, monkeypatch):
+async def test_an_audit_export_is_written_in_large_pieces(kind, monkeypatch):
     writes, write = [], stream._write
 
     async def counted_write(response, data):
@@ -150,10 +150,10 @@ async def test_an_audit_export_is_written_by_pages(kind, monkeypatch):
 
     monkeypatch.setattr(stream, "_write", counted_write)
     async with backend_with(1) as backend, api_client(backend) as api:
-        for number in range(50):
+        for number in range(150):
             await backend.services.jobs.patch(ADMIN, "job-0", {"description": str(number)})
         text = await (await api.ask("GET", f"/api/v1/audit?format={kind}")).text()
-    assert text.count("job-0") > 50
+    assert text.count("job-0") > 150
     assert 0 < len(writes) <= 2
 
 

@@ -4,13 +4,12 @@ import csv
 import io
 import json
 import re
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 
 import msgspec
 from aiohttp import web
 
-from croncord.clock.pacing import paced
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.audit.verification import parse_anchor
 from croncord.features.audit.operations import (
@@ -31,7 +30,7 @@ from croncord.web.stream import send_bytes
 COLUMNS = ("index", "at", "by", "from", "action", "subject", "detail", "outcome")
 _BEFORE_FORMULA = re.compile(r'(^|;)(?=[ "]*[-=+@])')
 """In many locales, a spreadsheet also starts a new cell at a semicolon."""
-_Pages = AsyncGenerator[list[AuditView], None]
+_LINES_AT_ONCE = 100
 
 
 @handles(LIST_AUDIT)
@@ -51,12 +50,13 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
         detail = "; ".join((kind, *(f"{name} {str(it)[:200]}" for name, it in filters if it)))
         if call.request.method != "HEAD":
             await call.services.audit_events.record(call.caller, "audit.export", "cluster", detail)
-        pages = call.services.get(AuditService).all_pages(call.caller, where)
+        entries = call.services.get(AuditService).all(call.caller, where)
         headers = {
             "Content-Type": NDJSON if kind == "ndjson" else f"{CSV}; charset=utf-8",
             "Content-Disposition": f'attachment; filename="audit.{kind}"',
         }
-        lines = _ndjson(pages) if kind == "ndjson" else _csv(pages)
+        head, line_of = (b"", _json_line) if kind == "ndjson" else (_row(COLUMNS), _csv_line)
+        lines = _pieces(head, entries, line_of)
         return await send_bytes(call.request, web.StreamResponse(headers=headers), lines)
     page = await call.services.get(AuditService).page(
         call.caller, where, limit=query.limit, cursor=query.cursor
@@ -77,22 +77,23 @@ def _accepted(request: web.Request) -> str:
     return "csv" if CSV in accept else ""
 
 
-async def _ndjson(pages: _Pages) -> AsyncIterator[bytes]:
-    async with aclosing(pages):
-        async for page in pages:
-            yield b"".join([_json_line(it) async for it in paced(page)])
+async def _pieces(
+    head: bytes, entries: AsyncGenerator[AuditView, None], line_of: Callable[[AuditView], bytes]
+) -> AsyncIterator[bytes]:
+    """Join the lines, because sending a piece costs more than making a line."""
+    lines = [head]
+    async with aclosing(entries):
+        async for entry in entries:
+            lines.append(line_of(entry))
+            if len(lines) == _LINES_AT_ONCE:
+                yield b"".join(lines)
+                lines = []
+    yield b"".join(lines)
 
 
 def _json_line(entry: AuditView) -> bytes:
     text = json.dumps(msgspec.to_builtins(entry), separators=(",", ":"))  # ASCII only
     return text.encode() + b"\n"
-
-
-async def _csv(pages: _Pages) -> AsyncIterator[bytes]:
-    yield _row(COLUMNS)
-    async with aclosing(pages):
-        async for page in pages:
-            yield b"".join([_csv_line(it) async for it in paced(page)])
 
 
 def _csv_line(entry: AuditView) -> bytes:

@@ -49,14 +49,13 @@ class AuditService:
             await checkpoint()
         return AuditPage(items=items, next_cursor=cursor or None)
 
-    async def all_pages(
-        self, caller: Caller, where: AuditFilter
-    ) -> AsyncGenerator[list[AuditView], None]:
+    async def all(self, caller: Caller, where: AuditFilter) -> AsyncGenerator[AuditView, None]:
         """Yield all entries, newest first."""
         cursor = ""
         while True:
             page = await self.page(caller, where, limit=LIMIT_MAX, cursor=cursor)
-            yield page.items
+            for item in page.items:
+                yield item
             cursor = page.next_cursor or ""
             if not cursor:
                 return

@@ -36,7 +36,7 @@ _RUNS_CODE: Final = re.compile(
     r"(?:^|[ /])(?:(?:ba|da)?sh|su|runuser|flock) (?:\S+ ){0,8}-\w*c ['\"]"
 )
 _CHECKS_PIPES: Final = re.compile(r"pipefail|PIPESTATUS|pipestatus")
-_BEGINS_WITH_PIPEFAIL: Final = re.compile(r"(?:(?:#[^\n]*+)?\n)*+set [-\w ]*pipefail")
+_BEGINS_WITH_PIPEFAIL: Final = re.compile(r"(?:#[^\n]*+\n|\n|(?!))*+set [-\w ]*pipefail")
 EXITS_ON_ERROR: Final = re.compile(r"\bset(?: [-+]\w+)* -[a-z]*e|\berrexit\b")
 _SHEBANG_OPTION_E: Final = re.compile(r"#!.* -[a-z]*e")
 _PASSES_STATUS_ON: Final = re.compile(r"fi|done|exit")
