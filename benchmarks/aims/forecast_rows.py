@@ -80,9 +80,8 @@ def _after_an_edit(nodes: Fleet) -> Iterator[Row]:
     unrelated = UnrelatedRuns(node, pid)
 
     def edit() -> None:
-        """Give the job a new schedule, with one run in ten minutes."""
-        at = time.gmtime(time.time() + 600 + next(numbers))
-        schedule = time.strftime("@at %Y-%m-%dT%H:%M:%SZ", at)
+        """Give the job an interval of about half an hour, which has its own line on the overview."""
+        schedule = f"@every {1800 + next(numbers)}s"
         client.raw("PATCH", f"/api/v1/jobs/{_EDITED}", {"schedule": schedule})
         time.sleep(0.1)
 
@@ -90,8 +89,8 @@ def _after_an_edit(nodes: Fleet) -> Iterator[Row]:
         edit()
         pages: list[bytes] = []
         used = request_ms(pid, lambda: pages.append(browser.raw("GET", path)))
-        is_listed = f"/jobs/{_EDITED}".encode() in decompressed(pages[0])
-        assert is_listed or path == "/day", f"{path} lacks the next run of the edited job"
+        job = _EDITED if path.partition("?")[0] == "/" else "job-0"
+        assert f"/jobs/{job}".encode() in decompressed(pages[0]), f"{path} lacks {job}"
         return used
 
     def after_creation_ms(browser: Client) -> float:
@@ -124,8 +123,8 @@ def _after_an_edit(nodes: Fleet) -> Iterator[Row]:
     before = client.call("GET", "/api/v1/timeline/ahead")
     client.raw("DELETE", f"/api/v1/jobs/{_EDITED}")
     after = client.call("GET", "/api/v1/timeline/ahead")
-    is_counted = sum(before["minutes"]) == sum(after["minutes"]) + 1
-    assert is_counted or before["since"] != after["since"], "the edited job was not counted once"
+    is_counted = 45 <= sum(before["minutes"]) - sum(after["minutes"]) <= 50
+    assert is_counted or before["since"] != after["since"], "the edited job was counted wrongly"
 
 
 def open_tab(_setup: Setup) -> Iterator[Row]:
