@@ -250,7 +250,8 @@ class Reader:
             stderr=asyncio.subprocess.PIPE,
         )
         output, errors = await process.communicate()
-        if process.returncode and not output:  # `doctor` also exits with 1 if it finds a problem
+        # Without an error message, the status 1 is a result, such as a search without hits.
+        if process.returncode and (process.returncode != 1 or errors):
             error = ForbiddenError if b"role" in errors else ReadFailedError
             raise error(errors[:300].decode())
         return output
