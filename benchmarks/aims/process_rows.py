@@ -100,16 +100,13 @@ def footprints(_setup: Setup) -> Iterator[Row]:
     compile_sources(ROOT, baseline_source())
     with member_and_worker(None) as nodes:
         plain, adopted = nodes.nodes[1], _adopting_worker(nodes)
-        # The first check stores the jobs' names on the host, so the second still reads everything.
-        idle_at = time.monotonic() + CHECK_SECONDS + 10
-        yield from _beside_baseline()
-        time.sleep(max(0, idle_at - time.monotonic()))
+        yield from _beside_baseline()  # meanwhile the adopted host has its last full check
         yield from _adopted_host(nodes.nodes[0], plain, adopted)
 
 
 def _beside_baseline() -> Iterator[Row]:
     with member_and_worker(None) as ours, member_and_worker(BASELINE) as theirs:
-        time.sleep(5)
+        time.sleep(CHECK_SECONDS + 5)  # each new node is searched once for abandoned entries
         pids = [
             node.process.pid for pair in zip(ours.nodes, theirs.nodes, strict=True) for node in pair
         ]
