@@ -14,7 +14,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
-from croncord.domain.runs.failure_cause import Cause, unknown_cause
+from croncord.domain.runs.failure_cause import cause_of, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
@@ -23,7 +23,6 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.changed_keys import ChangedKeys
-from croncord.service.problems.masking import mask_of_run, masked_cause
 from croncord.service.state_client import StateClient
 from croncord.state.failures.reading import can_expire, failing_job_set, failures_of, is_failing
 from croncord.state.state import ClusterState
@@ -32,8 +31,10 @@ from croncord.state.state import ClusterState
 class CurrentFailure(NamedTuple):
     job: Job
     entry: OpenFailure
-    cause: Cause
+    cause_id: str
     at: datetime
+    error_from: RunEntry | None
+    """The run whose error is shown. That text is masked only then, because masking is slow."""
     was_not_stopped: bool
     """False for a run that a stopped rollout has skipped."""
 
@@ -43,7 +44,7 @@ class CurrentFailure(NamedTuple):
 
     def matches(self, group: str, *, acknowledged: bool) -> bool:
         is_acknowledged = self.entry.acknowledgment is not None
-        return group in ("", self.cause.id) and is_acknowledged == acknowledged
+        return group in ("", self.cause_id) and is_acknowledged == acknowledged
 
     def active_rerun(self, state: ClusterState) -> str | None:
         """Return the ID of the queued or running run that repeats this one."""
@@ -63,7 +64,7 @@ OLDEST_FIRST: Final = attrgetter("at", "was_not_stopped", "entry.run.id")
 class _Recorded(NamedTuple):
     """What a run record says of a failure."""
 
-    cause: Cause
+    cause_id: str
     may_name_upstream: bool
 
 
@@ -168,21 +169,18 @@ class FailureIndex:
             await checkpoint()
             key = entry.run.id, entry.run.state
             if entry.is_overflow:  # its runs can have any cause
-                cause = unknown_cause(entry.key, entry.run.state)
+                cause_id, source = unknown_cause(entry.key, entry.run.state).id, None
             elif found := known.get(key) or self._read(entry.run.id):
-                recorded[key], cause = found, found.cause
+                recorded[key], cause_id, source = found, found.cause_id, entry.run
             else:
-                cause = unknown_cause(job_id, entry.run.state)
+                cause_id, source = unknown_cause(job_id, entry.run.state).id, None
             at, was_stopped = to_milliseconds(entry.failed_at), status(entry.run).group == "stopped"
-            failures.append(CurrentFailure(job, entry, cause, at, not was_stopped))
+            failures.append(CurrentFailure(job, entry, cause_id, at, source, not was_stopped))
         return _OfJob(_with_stop_causes(failures), recorded)
 
     def _read(self, run_id: str) -> _Recorded | None:
         run = self._record(run_id)
-        if run is None:
-            return None
-        cause = masked_cause(mask_of_run(self._state_client.state, self._history.get, run), run)
-        return _Recorded(cause, run.reason is Reason.START_FAILED and bool(run.upstream))
+        return None if run is None else _Recorded(cause_of(run).id, may_name_upstream(run))
 
     def _record(self, run_id: str) -> Run | None:
         return self._history.get(run_id) or self._state_client.state.run(run_id)
@@ -193,10 +191,8 @@ class FailureIndex:
         if recorded is None or not recorded.may_name_upstream:
             return failure
         if (run := self._record(entry.id)) is None:
-            return failure._replace(cause=unknown_cause(failure.job.id, entry.state))
-        mask = mask_of_run(state, self._history.get, run)
-        redacted = redact_run(state, self._history, caller, run)
-        return failure._replace(cause=masked_cause(mask, redacted))
+            return failure._replace(cause_id=unknown_cause(failure.job.id, entry.state).id)
+        return failure._replace(cause_id=cause_of(redact_run(state, self._history, caller, run)).id)
 
     def _put(self, job_id: str, new: _OfJob) -> None:
         if new == self._by_job.get(job_id, _NOTHING):
@@ -207,7 +203,7 @@ class FailureIndex:
         self._by_job[job_id], self.stamps[job_id] = new, object()
         for it in new.failures:
             is_acknowledged = it.entry.acknowledgment is not None
-            self._by_cause.setdefault((it.cause.id, is_acknowledged), set()).add(job_id)
+            self._by_cause.setdefault((it.cause_id, is_acknowledged), set()).add(job_id)
             (self._expiring if can_expire(it.entry) else self._lasting[it.run.state]).add(job_id)
             if not it.entry.is_overflow and (it.run.id, it.run.state) not in new.recorded:
                 self._without_record.setdefault(job_id, []).append(it.run.id)
@@ -216,7 +212,7 @@ class FailureIndex:
 
     def _remove(self, job_id: str) -> None:
         failures = self._by_job.pop(job_id, _NOTHING).failures
-        for key in {(it.cause.id, it.entry.acknowledgment is not None) for it in failures}:
+        for key in {(it.cause_id, it.entry.acknowledgment is not None) for it in failures}:
             self._by_cause[key].remove(job_id)
             if not self._by_cause[key]:
                 del self._by_cause[key]
@@ -224,6 +220,11 @@ class FailureIndex:
             jobs.discard(job_id)
         self.stamps.pop(job_id, None)
         self._without_record.pop(job_id, None)
+
+
+def may_name_upstream(run: Run) -> bool:
+    """Whether its error can be about another job, which a limited caller may not see."""
+    return run.reason is Reason.START_FAILED and bool(run.upstream)
 
 
 def _with_stop_causes(found: Sequence[CurrentFailure]) -> list[CurrentFailure]:
@@ -234,7 +235,7 @@ def _with_stop_causes(found: Sequence[CurrentFailure]) -> list[CurrentFailure]:
         if it.entry.group and status(it.run).broke != "no"
     }
     return [
-        it._replace(cause=first.cause, at=first.at)
+        it._replace(cause_id=first.cause_id, error_from=first.error_from, at=first.at)
         if not it.was_not_stopped and (first := causes.get(it.entry.group))
         else it
         for it in found

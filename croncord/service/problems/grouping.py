@@ -124,7 +124,7 @@ async def place(
         row = outages.row_of_failure(failure)
         if row is None and late and failure.job.spec.heartbeat and _is_missed(failure):
             row = RowKey(late.key)
-        newest[is_acknowledged] = row or RowKey(failure.cause.id, is_acknowledged)
+        newest[is_acknowledged] = row or RowKey(failure.cause_id, is_acknowledged)
         placed.append((newest[is_acknowledged], failure))
     async for problem in paced(it for it in problems if it.kind != "failure"):
         row = None

@@ -1,6 +1,7 @@
 """Open failures, and their groups by cause."""
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from croncord.clock.pacing import paced
@@ -13,13 +14,19 @@ from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
+from croncord.service.auth.visibility import sees_all
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job, job_ids_with_tags
 from croncord.service.paging import page
-from croncord.service.problems.failure_index import OLDEST_FIRST, CurrentFailure, FailureIndex
-from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run
+from croncord.service.problems.failure_index import (
+    OLDEST_FIRST,
+    CurrentFailure,
+    FailureIndex,
+    may_name_upstream,
+)
+from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run, masked_cause
 from croncord.service.state_client import StateClient
 from croncord.state.failures.giving_up import is_given_up, would_give_up
 from croncord.state.failures.reading import failing_job_set
@@ -61,9 +68,11 @@ class FailureService:
         state = await self._state_client.read(stale=stale)
         job_ids = job_ids_with_tags(state, caller, values_of(tags))
         wanted = {find_job(state, caller, job).id} if job else set(failing_job_set(state))
+        if job_ids is not None:
+            wanted &= job_ids
         await self.index.refresh()
         found: list[CurrentFailure] = []
-        async for job_id in paced(wanted if job_ids is None else wanted & job_ids):
+        async for job_id in paced(wanted):
             found += await self.index.of_job(caller, job_id)
         return sorted(found, key=OLDEST_FIRST, reverse=True)
 
@@ -87,7 +96,7 @@ class FailureService:
         groups: dict[str, list[CurrentFailure]] = {}
         async for it in paced(found):
             if it.matches(query.group, acknowledged=query.acknowledged):
-                groups.setdefault(it.cause.id, []).append(it)
+                groups.setdefault(it.cause_id, []).append(it)
         entries = [(iso_utc(it[0].at), key, it) async for key, it in paced(groups.items())]
         shown, cursor = page(entries, descending=True, limit=query.limit, cursor=query.cursor)
         items = [await self._group(caller, it) for it in shown]
@@ -98,7 +107,7 @@ class FailureService:
         state = members[0].run.state.replace("_", " ")
         tag_sets = {it.job.spec.tags for it in members}
         return ops.FailureGroup(
-            id=members[0].cause.id,
+            id=members[0].cause_id,
             summary=describe_failures([it.entry for it in members]) if jobs == 1 else state,
             jobs=jobs,
             runs=len(members),
@@ -111,7 +120,7 @@ class FailureService:
         )
 
     def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
-        job, entry, cause = failure.job, failure.entry, failure.cause
+        job, entry, message = failure.job, failure.entry, self._message(caller, failure)
         run, acknowledgment = entry.run, entry.acknowledgment
         state = self._state_client.state
         return ops.FailureView(
@@ -120,15 +129,15 @@ class FailureService:
             job_id=job.id,
             node=run.target,
             state=run.state,
-            group=cause.id,
-            message=cause.message,
+            group=failure.cause_id,
+            message=message,
             failed_at=iso_utc(failure.at),
             rerun=failure.active_rerun(state),
             acknowledged_by=acknowledgment.by if acknowledgment else None,
             acknowledged_at=iso_utc(acknowledgment.at) if acknowledgment else None,
             reason=run.reason,
             exit_code=run.exit_code,
-            detail="" if cause.message else self._detail(caller, run.id),
+            detail="" if message else self._detail(caller, run.id),
             work=self._work(entry),
             business_date=str(entry.business_date) if entry.business_date else None,
             count=entry.count,
@@ -147,8 +156,21 @@ class FailureService:
             if it.run.id == run_id:
                 code = it.run.exit_code
                 ending = f"exit code {code}" if code else reason_words(it.run.reason)
-                return it.cause.message or self._detail(caller, run_id) or ending
+                return self._message(caller, it) or self._detail(caller, run_id) or ending
         return ""
+
+    def _message(self, caller: Caller, failure: CurrentFailure) -> str:
+        source = failure.error_from
+        if source is None or (run := self._record(source.id)) is None:
+            return ""
+
+        def masked(shown: Run) -> str:
+            return masked_cause(self._mask(run), shown).message
+
+        if may_name_upstream(run) and not sees_all(caller):
+            return masked(redact_run(self._state_client.state, self._run_history, caller, run))
+        # The state is the stamp, because a late result corrects a lost run.
+        return self._state_client.cache.get(("error", run.id), run.state, partial(masked, run), len)
 
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state

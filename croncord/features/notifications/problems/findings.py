@@ -139,9 +139,9 @@ class Findings:
                 is_named_by_node=it.kind == "failure" and names_job(state, node_alert, job),
                 late_failures=self._late_failures(state, alerts.get(key)),
             )
-        for key in [*self.current] if scope.job_ids is None else scope.keys():
+        for key in scope.keys_in(self.current):
             if key not in listed:
-                self.current.pop(key, None)
+                del self.current[key]
                 self._causes.pop(key, None)
         self.current |= found
         return found

@@ -137,7 +137,8 @@ def _others_of_host(problem: Problem, listed: Mapping[str, Finding]) -> tuple[st
 
 def _unlisted_drops(state: ClusterState, scope: Scope) -> Iterator[tuple[Job, datetime]]:
     """Yield the jobs that want the alert of a run which was dropped without a failure."""
-    for job_id in state.watches if scope.job_ids is None else scope.job_ids:
+    job_ids = state.watches if scope.job_ids is None else scope.job_ids
+    for job_id in job_ids:
         due, job = dropped_without_failure(state, job_id), state.jobs.get(job_id)
         if due is None or job is None or job_id in LATE_REPORTS.of(state):
             continue

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from functools import partial
 from typing import Any, Final
@@ -126,13 +126,30 @@ class Report:
         return [{field: tuple(entries) for field, entries in it.items()} for it in commands]
 
     async def _report_to(self, channel: str, known: Mapping[str, Reported]) -> None:
-        state, taken_over = self._state, []
         heard = self._progress.rows.setdefault(channel, timing.ChannelRows())
-        is_listening = channel in state.channels and gets_changes(state, channel)
         keys = dict.fromkeys((*known, *self._found))
-        in_scope = [*heard.rows] if self._scope.job_ids is None else self._scope.keys()
-        for key in [it for it in in_scope if it not in keys and it in heard.rows]:
-            heard.put(key, None, is_named=False)
+        for key in self._scope.keys_in(heard.rows):
+            if key not in keys:
+                heard.put(key, None, is_named=False)
+        taken_over = await self._compare_rows(channel, keys, known, heard)
+        for batch in self._due_batches(heard):
+            for key, row in (await self._send(channel, batch)).items():
+                heard.put(key, row, is_named=key in heard.named)
+                keys[key] = None
+        changed = [key for key in keys if heard.rows.get(key) != known.get(key)]
+        self._parts += [("reported", (f"{channel}/{key}", heard.rows.get(key))) for key in changed]
+        self._parts += [("taken_over", it) for it in taken_over]
+
+    async def _compare_rows(
+        self,
+        channel: str,
+        keys: Iterable[str],
+        known: Mapping[str, Reported],
+        heard: timing.ChannelRows,
+    ) -> list[str]:
+        """Put the new rows into `heard`, and return the incidents that they take over."""
+        state, taken_over = self._state, []
+        is_listening = channel in state.channels and gets_changes(state, channel)
         async for key in paced(keys):
             row, found = known.get(key), self._found.get(key)
             if found and is_listening and (incident := self._incident(channel, found)):
@@ -141,13 +158,7 @@ class Report:
             is_wanted = is_listening and found is not None and channel in found.channels
             row = self._compare(row, found, is_wanted=is_wanted)
             heard.put(key, row, is_named=found is not None and found.is_named_by_node)
-        for batch in self._due_batches(heard):
-            for key, row in (await self._send(channel, batch)).items():
-                heard.put(key, row, is_named=key in heard.named)
-                keys[key] = None
-        changed = [key for key in keys if heard.rows.get(key) != known.get(key)]
-        self._parts += [("reported", (f"{channel}/{key}", heard.rows.get(key))) for key in changed]
-        self._parts += [("taken_over", it) for it in taken_over]
+        return taken_over
 
     def _due_batches(self, heard: timing.ChannelRows) -> list[timing.Batch]:
         due = partial(

@@ -32,9 +32,15 @@ class Scope(NamedTuple):
     job_ids: Sequence[str] | None = None
     """None for everything."""
 
-    def keys(self) -> Iterator[str]:
+    def _keys(self) -> Iterator[str]:
         """Yield the keys that the problems and incidents of `job_ids` can have."""
         return (f"{kind}/{job_id}" for job_id in self.job_ids or () for kind in _KINDS)
+
+    def keys_in(self, known: Mapping[str, object]) -> list[str]:
+        """Return those of a mapping's keys that are in scope."""
+        if self.job_ids is None:
+            return [*known]
+        return [it for it in self._keys() if it in known]
 
     def entries(
         self, table: BaseTable[V], channels: Iterable[str] | None = None
@@ -43,7 +49,7 @@ class Scope(NamedTuple):
         if self.job_ids is None:
             return table.copy_entries()
         prefixes = [""] if channels is None else [f"{it}/" for it in channels]
-        keys = (prefix + key for key in self.keys() for prefix in prefixes)
+        keys = (prefix + key for key in self._keys() for prefix in prefixes)
         return {it: table[it] for it in keys if it in table.stamps}
 
 

@@ -79,7 +79,7 @@ async def _group(
 ) -> ProblemRow | None:
     """Return all failures with this cause, including those that the list has under a node."""
     found = await frame.services.failures.current(caller, filters.tags, job=filters.job)
-    members = [it for it in found if it.cause.id == group]
+    members = [it for it in found if it.cause_id == group]
     wanted = [it for it in members if it.matches(group, acknowledged=is_acknowledged)]
     return ProblemRow(group, failures=wanted or members) if members else None
 

@@ -63,7 +63,7 @@ def from_nothing(backend):
 
 async def seen(services, caller, tags):
     def contents(row):
-        failures = [(it.job.spec, it.entry, it.cause) for it in row.failures]
+        failures = [(it.job.spec, it.entry, it.cause_id) for it in row.failures]
         return row.id, row.lead, failures, row.consequences
 
     rows, index = await ProblemRows(services).of(caller, tags), services.failures.index
