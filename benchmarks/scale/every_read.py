@@ -326,6 +326,7 @@ class Sweep:
             await busy.edit_unrelated()
             with cProfile.Profile() as profile:
                 await read(token)
+            self._profiles.mkdir(parents=True, exist_ok=True)
             profile.dump_stats(self._profiles / re.sub(r"\W+", "-", " ".join(case)))
 
 
