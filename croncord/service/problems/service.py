@@ -80,6 +80,7 @@ class ProblemService:
         self, caller: Caller, found: Problems, limit: int, cursor: str = ""
     ) -> ops.OpenProblemPage:
         shown, following = page_in_order(partial(_after, found, limit), limit=limit, cursor=cursor)
+        await self._failures.index.refresh()
         status = NotificationStatus(self._state_client.state, caller)
         items = [await self._view(caller, it, status) async for it in paced(shown)]
         return ops.OpenProblemPage(items=items, next_cursor=following, total=count(found))

@@ -1,7 +1,6 @@
 """Open failures, and their groups by cause."""
 
 from collections.abc import Collection, Mapping, Sequence
-from functools import partial
 from typing import Final
 
 from croncord.clock.pacing import paced
@@ -14,7 +13,6 @@ from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
-from croncord.service.auth.visibility import sees_all
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
@@ -150,8 +148,10 @@ class FailureService:
         )
 
     async def error_text(self, caller: Caller, job: Job, run_id: str) -> str:
-        """Return why one of a job's open failures happened; empty if that is unknown."""
-        await self.index.refresh()
+        """Return why one of a job's open failures happened; empty if that is unknown.
+
+        Refresh the index first.
+        """
         for it in await self.index.of_job(caller, job.id):
             if it.run.id == run_id:
                 code = it.run.exit_code
@@ -161,16 +161,21 @@ class FailureService:
 
     def _message(self, caller: Caller, failure: CurrentFailure) -> str:
         source = failure.error_from
-        if source is None or (run := self._record(source.id)) is None:
+        if source is None:
             return ""
-
-        def masked(shown: Run) -> str:
-            return masked_cause(self._mask(run), shown).message
-
-        if may_name_upstream(run) and not sees_all(caller):
-            return masked(redact_run(self._state_client.state, self._run_history, caller, run))
         # The state is the stamp, because a late result corrects a lost run.
-        return self._state_client.cache.get(("error", run.id), run.state, partial(masked, run), len)
+        cache, key = self._state_client.cache, ("error", source.id)
+        message: str | None = cache.find(key, source.state)
+        if message is not None:
+            return message
+        if (run := self._record(source.id)) is None:
+            return ""
+        if may_name_upstream(run):  # not cached, because it depends on the caller
+            seen = redact_run(self._state_client.state, self._run_history, caller, run)
+            return masked_cause(self._mask(run), seen).message
+        message = masked_cause(self._mask(run), run).message
+        cache.put(key, source.state, message, len(message))
+        return message
 
     def _detail(self, caller: Caller, run_id: str) -> str:
         state = self._state_client.state
