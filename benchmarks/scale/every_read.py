@@ -102,6 +102,8 @@ _SCANS: Final = re.compile(
     r"audit.verify|job-checks|doctor|logs\?q=|logs/search|search_output|run search"
 )
 """Their purpose is to examine every audit entry, job or log, however short the answer is."""
+_ALL_JOBS: Final = re.compile(r"croncord job (list|export)")
+"""Only the smaller cluster's jobs fit into the cache, so both are measured with an empty one."""
 _TOOL_ARGUMENTS: Final = {
     "job": "{job}",
     "run": "{run}",
@@ -307,12 +309,18 @@ class Sweep:
 
     async def _measure(self, busy: BusyBackend, case: Case, read: Read) -> None:
         token = busy.tokens[case.account]
+
+        async def cost() -> Cost:
+            if _ALL_JOBS.match(case.read):
+                busy.backend.services.cache.clear()
+            return await _cost(read, token)
+
         try:
-            first = await _cost(read, token)
+            first = await cost()
             await busy.run_unrelated()
-            after_run = await _cost(read, token)
+            after_run = await cost()
             await busy.edit_unrelated()
-            after_edit = await _cost(read, token)
+            after_edit = await cost()
         except RedirectedError:
             self.redirected.add(case.read)
             return
