@@ -40,7 +40,7 @@ class ProblemIndex:
         self._groups: dict[Group, dict[str, Problem]] = {it: {} for it in GROUPS}
         self._by_job: dict[str, list[Problem]] = {}
         self.stamps: dict[str, Hashable] = {}
-        """By job ID. One changes with the job's problems, and with who may see them."""
+        """By job ID. One changes with the job's problems, and with its definition."""
         self._changed: OrderedDict[str, None] = OrderedDict()
         self._changes = ProblemChanges()
 
@@ -102,7 +102,7 @@ class ProblemIndex:
             job_id, _none = self._changed.popitem(last=False)
             job = state.jobs.get(job_id)
             found = self._source.of_job(state, job, now) if job else []
-            stamp = (*found, job.spec.tags) if job and found else None
+            stamp = (*found, job.version, job.rights) if job and found else None
             if stamp == self.stamps.get(job_id):
                 continue
             self.stamps.pop(job_id, None)

@@ -54,7 +54,7 @@ class _Reader:
         self.lock = asyncio.Lock()
         self.grouping = Grouping()
         self.rows: Rows | None = None
-        self.of_cluster: list[Problem] = []
+        self.cluster_stamp: object = None
         self.with_acknowledgment: set[str] = set()
         """The subjects that have an acknowledged problem."""
         self.changed: set[str] = set()
@@ -115,14 +115,17 @@ class ProblemRows:
     ) -> None:
         reader.changed.update(reader.changed_failures.since_last(self._failures.stamps))
         reader.changed.update(reader.changed_problems.since_last(self._problems.stamps))
-        if of_cluster != reader.of_cluster:
-            reader.of_cluster = of_cluster
+        state = self._state_client.state
+        down = [it for it in of_cluster if it.kind in OUTAGE_KINDS]
+        # Some of the cluster's problems are about a job, whose target decides their row.
+        stamp = of_cluster, down and state.definitions_stamp
+        if stamp != reader.cluster_stamp:
+            reader.cluster_stamp = stamp
             reader.changed.add(_CLUSTER)
         if not reader.changed:
             return
         reader.rows = None
-        down = (it for it in of_cluster if it.kind in OUTAGE_KINDS)
-        outages = Outages(self._state_client.state, self._history, down)
+        outages = Outages(state, self._history, down)
         async for subject in paced(sorted(reader.changed)):
             problems: Sequence[Problem] = ()
             failures: Sequence[CurrentFailure] = ()

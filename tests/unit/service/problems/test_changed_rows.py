@@ -6,12 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.operations.failures import FailureChange, FailureSelection
 from croncord.service.auth.rbac import Caller
 from croncord.service.problems.rows import ProblemRows
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.runs.failures import FailureService
 from croncord.service.state_client import StateClient
+from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS
 from tests.support.backend.services import ADMIN
 from tests.unit.service.problems.test_problem_list import alarm
 from tests.unit.web.pages.test_failure_pages import backend, finish
@@ -93,3 +95,23 @@ async def test_the_rows_follow_any_change(backend, seed):
         assert found == await seen(from_nothing(backend), caller, tags), f"after step {number}"
         kinds |= {(bool(lead), bool(failures)) for _, lead, failures, _ in found["open"]}
     assert kinds == {(True, True), (True, False), (False, True)}
+
+
+@pytest.mark.parametrize("kind", ["late", "no_node"])
+async def test_a_job_that_moves_leaves_the_row_of_its_former_node(backend, kind):
+    async def affected():
+        rows = await ProblemRows(backend.services).of(ADMIN)
+        return [it.job_names for it in rows.open if it.lead.kind == "nodes"]
+
+    job = await backend.job("sync", expect_within_seconds=60, target={"nodes": ["n2"]})
+    await mark(backend, down=("n2",))
+    if kind == "late":
+        await alarm(backend, late=(job.id,))
+    else:
+        problem = ClusterProblem(key=f"no_node/{job.id}", name="sync", summary="cannot run")
+        CLUSTER_ALERTS.of(backend.replica.state)[problem.key] = Notification(
+            kind="cluster_problem", at=backend.clock.now(), job_id=job.id, cluster_problem=problem
+        )
+    assert await affected() == [["sync"]]
+    await backend.services.jobs.patch(ADMIN, job.id, {"target": {"nodes": ["n1"]}})
+    assert await affected() == [[]]
