@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
-from croncord.text.spelling import close_matches
+from croncord.text.parsing import close_matches
 
 ParserOf = Callable[[str], argparse.ArgumentParser]
 """Returns a parser for the command lines that begin with this noun."""

@@ -30,8 +30,7 @@ from croncord.domain.model import (
 )
 from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
-from croncord.text.parsing import parse_list
-from croncord.text.spelling import close_matches
+from croncord.text.parsing import close_matches, parse_list
 
 S = TypeVar("S", bound=msgspec.Struct)
 

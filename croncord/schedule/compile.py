@@ -24,7 +24,7 @@ from croncord.schedule.kinds import (
 )
 from croncord.schedule.rules import clock_rule
 from croncord.schedule.zones import Zone, zone
-from croncord.text.parsing import normalize_duration, normalize_pasted_text
+from croncord.text.parsing import close_matches, normalize_duration, normalize_pasted_text
 from croncord.text.schedule_syntax import (
     DURATION,
     MAX_LENGTH,
@@ -33,7 +33,6 @@ from croncord.text.schedule_syntax import (
     is_extended,
     period_seconds,
 )
-from croncord.text.spelling import close_matches
 
 _WORDS = (*ALIASES, "@every", "@at", "@manual", "@after-end", "@oncalendar", "@rrule")
 _STRIP_CHARACTERS = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"

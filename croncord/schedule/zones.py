@@ -20,7 +20,7 @@ from croncord.schedule.zone_files import (
     newer_host_release,
     parse_zone,
 )
-from croncord.text.spelling import close_matches, similarity
+from croncord.text.parsing import close_matches, similarity
 
 DAY = 86400
 UTC_NAMES: Final = frozenset({"UTC", "Etc/UTC"})

@@ -7,7 +7,7 @@ import json
 import math
 import re
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import Final
 
@@ -170,3 +170,16 @@ def normalize_pasted_text(text: str) -> str:
 def _entries(text: str) -> Iterator[str]:
     """Split at commas and newlines outside quotes."""
     return filter(None, (entry.strip() for entry in _ENTRY.findall(text)))
+
+
+def close_matches(word: str, known: Iterable[str], n: int = 3, cutoff: float = 0.6) -> list[str]:
+    """Return the known words that a misspelled one may stand for."""
+    from difflib import get_close_matches  # noqa: PLC0415 - a worker rarely needs it
+
+    return get_close_matches(word, known, n, cutoff)
+
+
+def similarity(one: str, other: str) -> float:
+    from difflib import SequenceMatcher  # noqa: PLC0415 - as above
+
+    return SequenceMatcher(None, one, other).ratio()
