@@ -88,7 +88,7 @@ class ContainerExecutor:
         self._sweeper: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._code = await asyncio.to_thread(copy_code, self._runs, _shim_modules())
+        self._code = copy_code(self._runs, _shim_modules())
         # Only `pull` gets this environment, for credential helpers. It stays out of the launch spec.
         self._forker = python_forker(self._code, _ZYGOTE, helper_environment())
         self._forker.start()

@@ -58,7 +58,7 @@ class Launcher:
 
     async def start(self) -> None:
         """Start the zygote that forks most shims, and log which that is. Raises OSError."""
-        self._code = await asyncio.to_thread(copy_code, self._directory)
+        self._code = copy_code(self._directory)  # a thread could leave it open after a cancellation
         self._python = python_forker(self._code, _ZYGOTE)
         self._compiled = await _start_compiled(self._code)
         if self._compiled is None or self._is_python_expected:
