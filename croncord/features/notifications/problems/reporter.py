@@ -250,6 +250,7 @@ class ProblemReporter:
         self._progress = Progress()
 
     async def run(self) -> None:
+        self._term = 0  # after a crash, the last comparison may be incomplete
         unsubscribe = self._replica.subscribe(self._on_applied)
         unwatch = self._replica.on_status_change(lambda _: self._wakeup.set())
         try:
