@@ -43,7 +43,7 @@ async def test_a_dropped_end_is_sent_after_a_relapse_that_was_muted(seed):
         pytest.param(news, "while_quiet", lambda _: None, "no end", id="a mute hides the end"),
         pytest.param(news, "after_loss", lambda row, _: row, "no ", id="a dropped message is lost"),
         pytest.param(
-            missing_events, "missing_ends", lambda *_: (), "no resolve", id="an open incident"
+            missing_events, "missing_ends", lambda *_, **__: (), "no resolve", id="an open incident"
         ),
         pytest.param(missing_events, "_alert_for", lambda *_: None, "no page", id="a missed alert"),
         pytest.param(incidents, "_note_alerted", lambda *_: None, "repeated", id="endless alerts"),

@@ -23,7 +23,7 @@ from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
 from croncord.errors import ScheduleError
 from croncord.features.notifications.problems.findings import Finding, Findings, is_of_whole_host
-from croncord.features.notifications.problems.scope import EVERYTHING, Scope
+from croncord.features.notifications.problems.scope import Scope
 from croncord.service.problems.kinds import end_summary
 from croncord.service.problems.of_jobs import has_alert_of_its_own
 from croncord.service.problems.problem import Problem, channel_alert
@@ -245,7 +245,7 @@ def missing_ends(
     space: QueueSpace,
     now: datetime,
     *,
-    scope: Scope = EVERYTHING,
+    scope: Scope,
 ) -> Iterator[ProblemMessage]:
     """Yield an event for each received alert that has ended without one, as in a mute."""
     ended = {

@@ -14,6 +14,7 @@ from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.features.notifications.alerts.active import ActiveAlerts, labels_of
 from croncord.features.notifications.alerts.cluster_problems import store_changes
 from croncord.features.notifications.problems.missing_events import QueueSpace, missing_ends
+from croncord.features.notifications.problems.scope import EVERYTHING
 from croncord.operations import ReadInput
 from croncord.operations import problems as ops
 from croncord.operations.check_table import CALM, LASTING
@@ -284,7 +285,8 @@ async def test_a_job_without_a_node_is_a_problem_of_that_job(leader):
     assert "theirs" not in repr(leader.backend.services.cluster.health(SHOP))
     sent = {(it.channel, it.notice.job) for it in leader.state.delivered.values()}
     assert sent == {("team", "ours"), ("ops", "theirs")}
-    assert not [*missing_ends(leader.state, (), QueueSpace(leader.state), leader.clock.now())]
+    space = QueueSpace(leader.state)
+    assert not [*missing_ends(leader.state, (), space, leader.clock.now(), scope=EVERYTHING)]
     active = ActiveAlerts(leader.backend.services.state_client.problems)
     [alert] = active.of_job(leader.state, leader.state.jobs[ours.job_id], NOON)
     assert {("job_name", "ours"), ("problem", ours.key)} < labels_of(
