@@ -143,7 +143,8 @@ def run(tmp_path):
             check=False,
         )
         files = {it.name: it.read_bytes() for it in directory.iterdir() if it.is_file()}
-        return done.returncode, (done.stdout, sorted(done.stderr.splitlines()), files)
+        # The programs of a pipe can write into each other's lines.
+        return done.returncode, (done.stdout, bytes(sorted(done.stderr)), files)
 
     return run
 
