@@ -18,6 +18,9 @@ V = TypeVar("V")
 
 JOBS_MAX: Final = 1000
 """With more changed jobs, looking up their keys saves little."""
+MANY_FAILURES: Final = 1000
+_SECONDS, _SECONDS_WITH_MANY = 60, 180
+"""Between comparisons of everything, which are most of an idle leader's work in an incident."""
 _KINDS: Final = ("job", *(name for name, it in KINDS.items() if it.of_job))
 """The kinds of problems and incidents whose keys end with a job's ID."""
 _Tables = tuple[FeatureTable[Any], ...]
@@ -57,7 +60,7 @@ EVERYTHING: Final = Scope()
 
 
 class Changes:
-    """Covers everything once a minute, for what depends on time or on a table that is not here."""
+    """Also covers everything periodically, for what depends on time or on a table that is not here."""
 
     def __init__(self) -> None:
         self._shared_stamp: object = None
@@ -67,7 +70,8 @@ class Changes:
         """Return what may have changed since the last call."""
         job_ids = {*self._changed_jobs(state)}
         tables = state.channels, state.notify_settings, state.nodes, NODE_ALERTS.of(state)
-        stamp = state.level, now.timestamp() // 60, [it.digest for it in tables], of_cluster
+        seconds = _SECONDS if len(state.failures) <= MANY_FAILURES else _SECONDS_WITH_MANY
+        stamp = state.level, now.timestamp() // seconds, [it.digest for it in tables], of_cluster
         is_shared_change, self._shared_stamp = stamp != self._shared_stamp, stamp
         if is_shared_change or None in job_ids or len(job_ids) > JOBS_MAX:
             return EVERYTHING
