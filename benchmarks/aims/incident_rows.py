@@ -30,8 +30,8 @@ from tests.support.servers.service_mocks import service
 FAILURES = 4000
 SPARE_JOBS = 100
 ROUNDS = 11
-IDLE_SECONDS = 60
-"""Some work is done once a minute."""
+IDLE_SECONDS = 180
+"""The leader compares all problems once in this time."""
 ARRIVALS = 30
 _FAILING = "echo 'ERROR: connection refused' >&2; exit 1"
 _OTHER = "zz-other-error"
@@ -111,6 +111,7 @@ def incident(_setup: Setup) -> Iterator[Row]:
     with contextlib.ExitStack() as stack:
         members = [_Member(stack, has_incident=it) for it in (True, False)]
         situation = f"{FAILURES:,} failures"
+        time.sleep(65)  # each new node is searched once for abandoned entries
         many, one = core_percent([it.pid for it in members], IDLE_SECONDS)
         yield Row(f"Idle leader with {situation}, to one", many, one, "% core", 2.5)
         yield from _pages(members, _Member.after_run_ms, situation)
