@@ -1,0 +1,1 @@
+"""All features together, judged by the four promises."""
