@@ -161,6 +161,7 @@ class Rule(Enum):
     RETURNING_HOSTS = 7, "A node that joins again reports the runs of its former delegations"
     EARLY_REPORTS = 7, "A run that a wrong clock has started early is recorded at once"
     ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"
+    QUEUED_BEFORE_MOVE = 7, "A job is not delegated while a run is queued for another node"
     RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
     REPLACEMENTS = 7, "The cluster keeps the role and service user of a node for its replacement"
     LATE_WORKER_SECRETS = 7, "A worker's record has the secrets that follow a run's assignment"

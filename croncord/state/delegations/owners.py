@@ -146,8 +146,21 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
         return True
     if state.delegations.of_job(job.id):
         return False
-    runs = () if job.spec.overlap == "allow" else state.runs_with_node(job.id)
-    return all(it.node == node.name for it in runs)
+    return job.spec.overlap == "allow" or not _has_run_elsewhere(state, job, node.name)
+
+
+def _has_run_elsewhere(state: ClusterState, job: Job, name: str) -> bool:
+    """Whether a run is on another node or may go there. An owner sees only its own scripts."""
+
+    def may_go_elsewhere(run: Run) -> bool:
+        # A queued run or a retry keeps the target of its version.
+        version = state.job_version(job.id, run.job_version) or job
+        nodes = (run.target,) if run.target else version.spec.target.nodes
+        return run.node is None and not run.backfill and nodes != (name,)
+
+    if any(it.node != name for it in state.runs_with_node(job.id)):
+        return True
+    return state.has(Rule.QUEUED_BEFORE_MOVE) and state.has_run(job.id, may_go_elsewhere)
 
 
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:

@@ -78,6 +78,22 @@ async def test_expected_time_is_handed_to_the_next_node(s):
     assert s.starts("w2") == [20]
 
 
+@case(is_healthy=True, schedule=every(15), script="play 12 0 0", overlap="queue_one")
+async def test_new_node_waits_for_a_run_that_is_queued_for_the_old_one(s):
+    await s.at(17)
+    await s.do(s.trigger)
+    await s.save(target=on("w2"), script="play 1 0 0")
+    await s.at(62)
+    assert (s.starts("w2"), s.owners) == ([30, 45, 60], ["w2"])
+
+
+@case(is_healthy=True, script="play 6 100 0", retries=Retries(count=1, delay_seconds=10))
+async def test_new_node_waits_for_a_retry_on_the_old_one(s):
+    await s.save(target=on("w2"), script="play 1 0 0")
+    await s.at(42)
+    assert (s.record(10).node, s.record(10).attempt, s.owners) == ("w1", 2, ["w2"])
+
+
 @case(is_healthy=True, autonomous=False, target=on("w2"), overlap="allow")
 async def test_claim_from_before_the_delegation_stays_with_its_node(s):
     await s.at(19.5)
