@@ -8,7 +8,7 @@ from tests.simulation.failures import bugs
 from tests.simulation.failures.repair_scenario import run_seed
 from tests.simulation.workflow.scenario import describe
 
-pytestmark = [pytest.mark.simulation, pytest.mark.full]
+pytestmark = pytest.mark.simulation
 
 SITUATIONS = (
     "repeated reruns",
@@ -26,6 +26,13 @@ SITUATIONS = (
 )
 
 
+def test_the_repairs_of_one_seed_work():
+    report = run_seed(0)
+    assert not report.violations, describe(0, report, "failures.repair_scenario")
+    assert report.counts["repairs empty the failure list"]
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.slow)])
 def test_every_repair_works(seeds):
     counts = Counter()
@@ -36,6 +43,7 @@ def test_every_repair_works(seeds):
     assert [name for name in SITUATIONS if not counts[name]] == []
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "seed",
     [
@@ -62,6 +70,7 @@ def test_a_rare_repair_works(seed):
     assert not report.violations, describe(seed, report, "failures.repair_scenario")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("plant", "rule"),
     [
