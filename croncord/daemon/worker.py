@@ -512,15 +512,11 @@ class Worker:
             self.starts_again = not self._exit_status.done() and not self._must_stop.is_set()
             self._end()
         else:
-            if self._has_reported_all():  # otherwise it needs its journal to join again
+            if self._attachment.has_reported_all():  # otherwise it needs its journal to join again
                 self._node_dir.delete_delegations()
             self._node_dir.leave(name=name, at=self._clock.now())
             self._say(removal_message(name))
             self._end(NodeRemoved.exit_code)
-
-    def _has_reported_all(self) -> bool:
-        delegations = self._attachment.state.delegations.values()
-        return self._attachment.link is not None and not any(it.has_backlog for it in delegations)
 
     def _end(self, status: int = 0) -> None:
         if not self._exit_status.done():

@@ -22,6 +22,7 @@ GATE_FILES = {
         cluster_transcripts cluster_workflows failure_simulation raft_guarantees raft_idle
         raft_mistakes raft_roster raft_scenarios raft_simulation raft_slow_disks raft_stalled_loop
         workflow_simulation
+        data_dir_contract history_contract repair_simulation replica_contract runner_contract
     """,
     "tests/clients": "",
     "tests/guard": "",

@@ -206,6 +206,11 @@ class Attachment:
         """Return the record of an upstream run of one of this worker's runs."""
         return self._upstream_runs.get(run_id)
 
+    def has_reported_all(self) -> bool:
+        """Whether the cluster is known to have this worker's autonomous runs."""
+        delegations = self._state.delegations.values()
+        return self.link is not None and not any(it.has_backlog for it in delegations)
+
     def ahead_of_leader_ms(self) -> int:
         """Return how far this host's clock is ahead of the leader's, as last measured."""
         return min(self._offsets)[1] if self._offsets else 0

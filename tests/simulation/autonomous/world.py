@@ -16,6 +16,7 @@ from croncord.domain.node_model import JoinToken, Node
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.member_identity import MemberIdentity
+from croncord.node.vault import SecretVault
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.protocol.worker import Attach
 from croncord.service.cluster.worker_sessions import WorkerSessions
@@ -76,11 +77,11 @@ class MemberNode(HostNode):
             clock=self.clock,
             ended_run=self.run_history.get,
             leader_now=self.clock_watch.leader_now,
-            vault=None,
+            vault=SecretVault(SECRET),
             cipher=lambda *_: None,
             cluster_secrets=(SECRET,),
         )
-        accept = partial(setattr, self.machine, "is_refused", False)
+        accept = partial(self.machine.note_refusal, False)
         identity = MemberIdentity(
             name=self.name, instance=self.machine.boot, replica=self.member, clock=self.clock
         )
@@ -155,6 +156,8 @@ class WorkerNode(HostNode):
     def boot(self):
         host, world = self.machine, self.world
         host.switch_on()
+        if host.is_removed:  # the daemon exits at once
+            return
         self._lives += 1
         self.life = Life(f"{host.name}/{self._lives}")
         rng = random.Random(f"{world.seed}/{self.life.name}")
@@ -166,17 +169,21 @@ class WorkerNode(HostNode):
                 name=self.name, disk=self.disk.id, cluster_id=self.cluster_id, instance=host.boot
             ),
             credentials=WorkerCredentials(
-                key=None, cluster_secret=SECRET, store_key=None, delete_secret=None
+                key=host.key,
+                cluster_secret=SECRET,
+                store_key=partial(setattr, host, "key"),
+                delete_secret=bool,
             ),
             clock=self.clock.machine,
             urls=[f"http://{name}" for name in world.nodes],
             tls=None,
             active_attempts=lambda: {*self.agent._launched, *self.journal.keys()},
             on_members=lambda _: None,
-            on_dismissed=lambda _: self.kill(),
+            on_dismissed=self._leave,
             stores=None,
         )
-        link.on_duplicate = lambda is_refused: setattr(host, "is_refused", is_refused)
+        link.on_duplicate = host.note_refusal
+        link.has_autonomous_jobs = lambda: bool(host.store.values)
         options = host.agent_options(rng)
         if not Rule.AUTONOMOUS_JOBS.applies_at(self.level):
             del options["local"]
@@ -193,6 +200,10 @@ class WorkerNode(HostNode):
         self._spawn(self.life, "attachment", link.run(self._measure))
         self._spawn(self.life, "agent", self.agent.run())
         self._spawn(self.life, "introduction", self._introduce())
+
+    def _leave(self, _notice):
+        self.machine.leave(has_reported_all=self.attachment.has_reported_all())
+        self.kill()
 
     async def _introduce(self):
         link = self.attachment
@@ -211,6 +222,7 @@ class WorkerNode(HostNode):
         twin = self.world.hosts["clone"] = WorkerNode(self.world, self.name, "clone")
         twin.disk.id, twin.cluster_id = self.disk.id, self.cluster_id
         twin.machine.store.values = self.machine.store.load()
+        twin.machine.key = self.machine.key
         return twin
 
 

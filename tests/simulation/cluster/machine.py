@@ -1,11 +1,14 @@
 """Machines of the simulation: what outlives a daemon, and the witness of what really ran.
 
 `Machine.started` is written by the scripts, so to speak, never by CronCord: every process that
-began, where and when, and how it ended.
+began, where and when, and how it ended. `tests/simulation/contracts` compares these parts with the
+real ones.
 """
 
 import asyncio
 import hashlib
+import signal
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -16,7 +19,9 @@ from croncord.node.agent.journal import Note
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd
 
 UNFLUSHED_SECONDS = 5.0
-"""So long the directory of a run is in memory only."""
+"""So long the directory of a run, its result and its removal are in memory only."""
+LOG_SECONDS = 0.05
+"""A result waits at most so long for its log to be stored."""
 
 
 @dataclass
@@ -40,7 +45,7 @@ class Witness:
     """The values of its `::item` lines."""
     ended: float | None = None
     how: str = ""
-    """`exited 0`, `killed`, `timed_out`, `power`; empty while it runs."""
+    """`exited 0`, `killed`, `timed_out`, `node_stopped`, `power`; empty while it runs."""
     is_forgotten: bool = False
     """Whether its machine lost its disk before it had told of the end."""
 
@@ -51,12 +56,21 @@ class Part:
 
     request: LaunchRequest
     over: asyncio.Event
+    ordered: float
+    """When its directory was made, in true time."""
+    is_taken: bool = False
+    """Whether its shim runs, so that a restart of the daemon no longer cancels it."""
+    concluded: float | None = None
+    """When its result was written, in true time."""
+    is_synced: bool = False
+    has_rebooted: bool = False
     witness: Witness | None = None
     started_at: datetime | None = None
     ended_at: datetime | None = None
     signalled_at: datetime | None = None
     outcome: str = ""
     exit_code: int | None = None
+    signal: int | None = None
 
 
 class Script:
@@ -84,14 +98,19 @@ class Machine:
     def __init__(self, name: str, world) -> None:
         self.name = name
         self._world = world
-        self._orders: dict[LogKey, LaunchRequest] = {}
         self.parts: dict[LogKey, Part] = {}
+        self._removed: deque[tuple[float, LogKey, Part]] = deque()
+        """The latest removals, which a power cut undoes."""
+        self._moved_aside: list[Part] = []
+        """They may still run, but no daemon finds them."""
         self.notes: dict[LogKey, str] = {}
         """What the agent's journal holds on disk."""
         self.noted_in: dict[LogKey, str] = {}
         """Which boot each note was made in."""
         self.has_whole_notes = False
         self.script_type = Script
+        self.lost_log_seconds = 5.0
+        """In place of `LOG_SECONDS` after a reboot, so that the leader may plan before the result."""
         self._starts = 1
 
     @property
@@ -111,26 +130,39 @@ class Machine:
             if part.witness is not None and not part.over.is_set()
         }
 
-    def order(self, request: LaunchRequest, seconds: float) -> Part:
-        """Take an order that starts after that long; what is ordered is on disk at once."""
+    def order(self, request: LaunchRequest, seconds: float, early_seconds: float = 0.0) -> Part:
+        """Make a directory. A shim takes it after `seconds`, and waits `early_seconds` more."""
         part = self.parts.get(request.key)
         if part is None:
-            part = self.parts[request.key] = Part(request, asyncio.Event())
-            self._orders[request.key] = request
-            self._world.later(seconds, self._start, request.key)
+            part = self.parts[request.key] = Part(request, asyncio.Event(), self._world.time)
+            self._world.later(seconds, self._take, part, early_seconds)
         return part
 
     def take_orders(self) -> None:
-        """Drop what was ordered and never started; from now on it never will."""
-        for key in self._orders:
-            del self.parts[key]
-        self._orders.clear()
+        """Drop the orders that no shim has taken; from now on none will."""
+        for key in [key for key, part in self.parts.items() if not part.is_taken]:
+            self.parts.pop(key).over.set()
 
-    def _start(self, key: LogKey) -> None:
-        request = self._orders.pop(key, None)
-        if request is None:
+    def date_lost_runs(self) -> None:
+        """A daemon cannot know when the power failed, so it writes the time at which it looks."""
+        for part in self.parts.values():
+            if part.over.is_set() and part.ended_at is None:
+                part.ended_at, part.concluded = self.now(), self._world.time
+
+    def _take(self, part: Part, early_seconds: float) -> None:
+        if part.over.is_set():
             return
-        part, said = self.parts[key], request.environment
+        part.is_taken = True
+        if early_seconds:
+            self._world.later(early_seconds, self._start, part)
+        else:
+            self._start(part)
+
+    def _start(self, part: Part) -> None:
+        if part.over.is_set():
+            return
+        request = part.request
+        key, said = request.key, request.environment
         part.witness = Witness(
             key=key,
             node=self.name,
@@ -142,6 +174,7 @@ class Machine:
             began=self._world.time,
             clock=self.now(),
             environment=said,
+            is_forgotten=any(it is part for it in self._moved_aside),
         )
         part.started_at = self.now()
         self._world.began(part.witness)
@@ -160,17 +193,27 @@ class Machine:
         self.end(part, part.request.kill_grace_seconds, "timed_out")
 
     def end(self, part: Part, grace_seconds: float, outcome: str) -> None:
-        """TERM, then KILL after the grace."""
-        if part.over.is_set() or part.outcome:
+        """TERM, then KILL after the grace. A second call can only shorten the grace."""
+        if part.over.is_set():
             return
-        part.outcome, part.signalled_at = outcome, self.now()
-        seconds = min(self.script_type(part.request).term_seconds, grace_seconds)
-        self._world.later(seconds, self._finish, part, outcome, outcome)
+        if not part.outcome:
+            part.outcome, part.signalled_at = outcome, self.now()
+        if part.witness is None:
+            self._finish(part, part.outcome, part.outcome)
+            return
+        term_seconds = self.script_type(part.request).term_seconds
+        number = signal.SIGTERM if term_seconds <= grace_seconds else signal.SIGKILL
+        self._world.later(min(term_seconds, grace_seconds), self._die, part, number)
+
+    def _die(self, part: Part, number: int) -> None:
+        if not part.over.is_set():
+            part.signal = int(number)
+            self._finish(part, part.outcome, part.outcome)
 
     def _finish(self, part: Part, outcome: str, how: str) -> None:
         if part.over.is_set():
             return
-        part.outcome, part.ended_at = outcome, self.now()
+        part.outcome, part.ended_at, part.concluded = outcome, self.now(), self._world.time
         if part.witness is not None:
             part.witness.ended, part.witness.how = self._world.time, how
         part.over.set()
@@ -180,26 +223,58 @@ class Machine:
         self._starts += 1
         self.take_orders()
         self.has_whole_notes = False
-        for key, part in list(self.parts.items()):
+        for part in self._moved_aside:
             self._finish(part, "lost", "power")
-            if part.witness and self._world.time - part.witness.began < UNFLUSHED_SECONDS:
-                part.witness.is_forgotten = True
-                del self.parts[key]
+        self._moved_aside.clear()
+        unflushed = self._world.time - UNFLUSHED_SECONDS
+        self.parts = {key: part for at, key, part in self._removed if at > unflushed} | self.parts
+        self._removed.clear()
+        for key, part in list(self.parts.items()):
+            if not part.is_synced:
+                self._lose_unflushed(key, part, unflushed)
+
+    def _lose_unflushed(self, key: LogKey, part: Part, unflushed: float) -> None:
+        self._finish(part, "lost", "power")
+        part.has_rebooted = True
+        if part.ordered > unflushed:
+            del self.parts[key]
+            self._disown(part)
+        elif part.concluded is not None and part.concluded > unflushed:
+            if part.outcome != "lost":
+                self._disown(part)
+            part.outcome = "lost"
+            part.ended_at = part.concluded = part.signalled_at = None
+            part.exit_code = part.signal = None
+
+    def move_aside(self, keys: Sequence[LogKey]) -> None:
+        """Move directories where no daemon looks. That does not stop their scripts."""
+        for part in map(self.parts.pop, keys):
+            self._disown(part)
+            self._moved_aside.append(part)
+        self._removed.clear()
+
+    @staticmethod
+    def _disown(part: Part) -> None:
+        if part.witness is not None:
+            part.witness.is_forgotten = True
 
     def wipe(self) -> None:
         """A new disk."""
+        self._removed.clear()
         self.power_cut()
         for part in self.parts.values():
-            if part.witness is not None:
-                part.witness.is_forgotten = True
+            self._disown(part)
         self.parts.clear()
         self.notes.clear()
 
     def forget(self, keys: Sequence[LogKey]) -> None:
-        parts = self.parts
+        parts, now = self.parts, self._world.time
+        while self._removed and self._removed[0][0] <= now - UNFLUSHED_SECONDS:
+            self._removed.popleft()
         running = [key for key in keys if key in parts and not parts[key].over.is_set()]
-        for key in set(keys) - set(running):
-            parts.pop(key, None)
+        for key in keys:
+            if key in parts and key not in running:
+                self._removed.append((now, key, parts.pop(key)))
         if running:
             raise Conflict(f"these have not ended: {running}")
 
@@ -213,12 +288,13 @@ class SimulatedRunner:
 
     async def start(self) -> Sequence[LogKey]:
         self._machine.take_orders()
+        self._machine.date_lost_runs()
         return sorted(self._machine.parts)
 
     async def launch(self, request: LaunchRequest) -> None:
-        # Known at once, as the real one does it: a kill that comes now waits for the start.
+        # Known at once, as the real one does it: a kill that comes now waits for the shim.
         early_seconds = max(0.0, request.not_before - asyncio.get_running_loop().time())
-        self._machine.order(request, early_seconds + self._rng.uniform(0, 0.06))
+        self._machine.order(request, self._rng.uniform(0, 0.06), early_seconds)
         await asyncio.sleep(early_seconds + 0.06)
 
     async def fetch_files(self, key, before):
@@ -230,20 +306,23 @@ class SimulatedRunner:
     async def wait(self, key: LogKey) -> ProcessEnd:
         part = self._part(key)
         await part.over.wait()
-        await asyncio.sleep(self._rng.uniform(0, 0.05))  # the output is handed over
+        most_seconds = self._machine.lost_log_seconds if part.outcome == "lost" else LOG_SECONDS
+        await asyncio.sleep(self._rng.uniform(0, most_seconds))
+        printed = part.witness if part.outcome == "exited" else None
         return ProcessEnd(
             key=key,
             outcome=part.outcome,
             started_at=part.started_at,
             finished_at=part.ended_at,
             exit_code=part.exit_code,
-            signal=15 if part.outcome in ("killed", "timed_out") else None,
+            signal=part.signal,
             signalled_at=part.signalled_at,
             messages=Messages(
-                outputs=part.witness.outputs if part.witness else {},
-                items=part.witness.items if part.witness else (),
+                outputs=printed.outputs if printed else {},
+                items=printed.items if printed else (),
             ),
             log=LogInfo(complete=True),  # simulated scripts have no logs
+            is_host_shutdown=part.has_rebooted,
         )
 
     def is_alive(self, key: LogKey) -> bool:
@@ -251,10 +330,16 @@ class SimulatedRunner:
         return part is not None and not part.over.is_set()
 
     async def kill(self, key: LogKey, *, grace_seconds: int) -> None:
+        await self._end(key, grace_seconds, "killed")
+
+    async def terminate(self, key: LogKey, *, grace_seconds: int) -> None:
+        await self._end(key, grace_seconds, "node_stopped")
+
+    async def _end(self, key: LogKey, grace_seconds: int, outcome: str) -> None:
         part = self._part(key)
-        while part.witness is None and not part.over.is_set():
+        while not part.is_taken and not part.over.is_set():
             await asyncio.sleep(0.02)
-        self._machine.end(part, grace_seconds, "killed")
+        self._machine.end(part, grace_seconds, outcome)
 
     async def forget(self, *keys: LogKey) -> None:
         self._machine.forget(keys)
@@ -292,7 +377,7 @@ class SimulatedJournal:
         return self._notes.get(key)
 
     def is_of_this_boot(self, key: LogKey) -> bool:
-        return self._machine.noted_in.get(key) == self._machine.boot
+        return key not in self._notes or self._machine.noted_in.get(key) == self._machine.boot
 
     def keys(self) -> list[LogKey]:
         return list(self._notes)

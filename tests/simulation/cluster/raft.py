@@ -9,9 +9,11 @@ The engine that ships is simulated in `raft/world.py`; this one is cheap enough 
 import asyncio
 import functools
 from collections.abc import Callable
+from contextlib import suppress
 
-from croncord.errors import NoLeader, OutcomeUnknown
+from croncord.errors import LeaderChanged, NoLeader, OutcomeUnknown
 from croncord.raft.applier import Applier
+from croncord.state.cluster.feature_level import check_level
 from croncord.state.commands import encode_command
 from croncord.state.envelope import wrap
 from croncord.state.image import decode_image
@@ -108,14 +110,21 @@ class Member:
         heard = {name for name, at in self._acked_at.items() if at > since}
         return frozenset({self.name, *heard}) if self._role == "leader" else frozenset()
 
+    def stored_outcome(self, request_id: bytes, command_type):
+        return self._applier.stored_outcome(request_id, command_type)
+
+    def applied_variant(self, request_id: bytes) -> bytes | None:
+        return self._applier.applied_variant(request_id)
+
     def own_term(self) -> int:
-        return 0  # it asks the others each time; the consensus simulation decides from a leader's own copy
+        is_current = self.first_term <= self._commit == self._applier.applied_index
+        return self.disk.term if self._role == "leader" and is_current else 0
 
     async def propose(self, command, *, timeout_seconds=5.0, request_id=None, own_term=0):
-        assert not own_term
+        check_level(self.state, command)
         request_id = self._rng.randbytes(16) if request_id is None else request_id
-        proposal = Proposal(wrap(request_id, encode_command(command)))
         future = self._applier.expect(request_id, type(command))
+        proposal = Proposal(wrap(request_id, encode_command(command)), future, own_term)
         ticket = id(proposal)
         self._waiting[ticket] = proposal
         self._submit(proposal)
@@ -157,12 +166,21 @@ class Member:
     # --- proposals and reads
 
     def _submit(self, proposal: Proposal) -> None:
-        if self._role == "leader":
+        if proposal.term and (self._role, self.disk.term) != ("leader", proposal.term):
+            self.life.spawn(self._fail_if_unapplied(proposal))
+        elif self._role == "leader":
             proposal.was_sent = True
             self._append_command(proposal.entry)
         elif (leader := self.status().leader) is not None:
             proposal.was_sent = True
             self._send(leader, "propose", proposal.entry)
+
+    async def _fail_if_unapplied(self, proposal: Proposal) -> None:
+        """No other leader may append it, but one may commit it from this node's log."""
+        with suppress(NoLeader):  # the proposal times out
+            await self.barrier()
+            if not proposal.outcome.done():
+                proposal.outcome.set_exception(LeaderChanged("the leader changed"))
 
     def _append_command(self, entry: bytes) -> None:
         is_next = self._applier.applied_index == self.disk.last

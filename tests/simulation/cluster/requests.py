@@ -11,8 +11,11 @@ from croncord.state.runs.manual import TriggerRun
 
 
 class Proposal:
-    def __init__(self, entry: bytes) -> None:
+    def __init__(self, entry: bytes, outcome: asyncio.Future, term: int) -> None:
         self.entry = entry
+        self.outcome = outcome
+        self.term = term
+        """If not 0, only the leader of this term may append it."""
         self.was_sent = False
 
 

@@ -14,10 +14,10 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.logs.history.keys import day_of_id, matches
 from croncord.logs.history.revisions import Revisions
+from croncord.logs.history.run_history import PAGE_ROWS, RunHistoryStore
 from croncord.protocol.ports import RunFilter
 
 COMMIT_SECONDS = (0.0, 0.1)
-PAGE_ROWS = 300
 
 
 class SimulatedRunHistory:
@@ -31,7 +31,8 @@ class SimulatedRunHistory:
         self._rng = rng
         self._waiting: dict[str, Run] = {}
         self._flushed: list[asyncio.Future[None]] = []
-        self._is_committing = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._committed_at = float("-inf")
         self._revisions = Revisions()
         self.revision = self._revisions.of
         self.is_filling = False
@@ -40,18 +41,30 @@ class SimulatedRunHistory:
         self.lacks_rows = asyncio.Event()
 
     def put(self, rows) -> None:
-        """Write rows; on disk a little later."""
-        self._waiting |= {row.id: row for row in rows}
+        """Write rows, but none over one that corrects it. They are on disk some seconds later."""
         for row in rows:
-            self._revisions.change(row)
-        if self._waiting and not self._is_committing:
-            self._is_committing = True
-            self._life.call_later(self._rng.uniform(*COMMIT_SECONDS), self._commit)
+            held = self.get(row.id)
+            if held is None or not held.corrects(row):
+                self._waiting[row.id] = row
+                self._revisions.change(row)
+        if self._waiting and self._timer is None:
+            self._commit_after(self._committed_at + RunHistoryStore.SPACING_SECONDS)
+
+    def _commit_after(self, earliest: float) -> None:
+        now = asyncio.get_running_loop().time()
+        seconds = max(self._rng.uniform(*COMMIT_SECONDS), earliest - now)
+        if self._timer is not None:
+            if self._timer.when() <= now + seconds:
+                return
+            self._timer.cancel()
+        self._timer = self._life.call_later(seconds, self._commit)
 
     def _commit(self) -> None:
         self._disk.update(self._waiting)
         self._waiting.clear()
-        self._is_committing = False
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._committed_at = None, asyncio.get_running_loop().time()
         for done in self._flushed:
             done.done() or done.set_result(None)
         self._flushed.clear()
@@ -61,6 +74,7 @@ class SimulatedRunHistory:
         if self._waiting:
             done = asyncio.get_running_loop().create_future()
             self._flushed.append(done)
+            self._commit_after(0.0)
             await done
 
     def get(self, run_id: str) -> Run | None:
@@ -89,7 +103,9 @@ class SimulatedRunHistory:
         return self.day_counts()
 
     def day_counts(self) -> dict[str, tuple[int, int]]:
-        """Return how many rows of each day are on disk, and their checksum."""
+        """Write the waiting rows, and return how many each day has, and their checksum."""
+        if self._waiting:
+            self._commit()
         found: dict[str, tuple[int, int]] = {}
         for run_id, run in self._disk.items():
             count, check = found.get(day_of_id(run_id), (0, 0))

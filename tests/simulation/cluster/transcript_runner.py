@@ -18,7 +18,7 @@ from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
 from tests.simulation.cluster import matrix
-from tests.simulation.cluster.machine import Witness
+from tests.simulation.cluster.machine import LOG_SECONDS, Witness
 from tests.simulation.cluster.workload import Call, SimulatedUsers, put
 from tests.simulation.cluster.world import SimulatedNode, World
 from tests.support.datadriven import Command
@@ -53,6 +53,8 @@ class TranscriptRunner:
         limits = PlannerTimeouts(lost_after_seconds=float(options.get("lost_after", "60")))
         epoch = start.replace(tzinfo=UTC) - timedelta(seconds=10)
         self.world = World(seed=self._seed, node_names=names, limits=limits, epoch=epoch)
+        for node in self.world.nodes.values():  # a transcript must not depend on the seed
+            node.machine.lost_log_seconds = LOG_SECONDS
         self.users = SimulatedUsers(self.world, random.Random(1))
         await self.world.begin()
         await asyncio.sleep(10 - self.world.time)

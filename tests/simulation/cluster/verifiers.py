@@ -484,7 +484,7 @@ def all_copies_agree(scenario) -> Found:
         except AssertionError as error:
             yield "inconsistent", f"{node.name}: {error}"
         for row in rows.values():
-            mine = node.rows.get(row.id)
+            mine = node.run_history.get(row.id)
             if mine is None or (mine != row and account.rows[row.id][-1] != mine):
                 yield "diverged", f"the ledger of {node.name} has {told(mine)}, not {told(row)}"
 

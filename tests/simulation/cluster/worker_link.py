@@ -57,7 +57,7 @@ def _signer(side):
 
 
 class SimulatedAttachment(Attachment):
-    """Authenticates with the cluster secret, and never gets a key."""
+    """Claims the worker's key, or the cluster secret until it has one. No request is signed."""
 
     def __init__(self, world, address, **options):
         super().__init__(**options)
@@ -69,19 +69,21 @@ class SimulatedAttachment(Attachment):
         await asyncio.sleep(world.network.delay())
         if not (member.is_up and all(world.network.passes(*it) for it in directions)):
             raise Unreachable(f"{url} is not responding")
+        credentials = self._credentials
+        claim = credentials.claim(greeting)
+        if claim is not None:
+            await member.sessions.keys.authenticate(claim, lambda _: None, self._address)
+        peer = Peer(credentials.secret, claim.key if claim else "", self._address)
         up, down = (Pipe(world, *it) for it in directions)
-        member._spawn(member.life, "session", _Session(up, down).serve(member.sessions))
+        member._spawn(member.life, "session", _Session(up, down).serve(member.sessions, peer))
         signers = {"incoming": _signer("member"), "outgoing": _signer("worker")}
         link = MemberLink(url, down, up, on_message=on_message, **signers)
         try:
-            await link.ask(greeting, type(None))
+            await link.ask(credentials.add_to(greeting), type(None))
         except CronCordError:
             await link.close()
             raise
         return link
-
-    async def _rotate_key(self, _link):
-        pass
 
 
 class _Session:
@@ -98,10 +100,10 @@ class _Session:
         chunk = (await self._up.receive()).partition(b"\r\n")[2]
         return _decode_request(chunk[4 + CODE_BYTES : -2])
 
-    async def serve(self, sessions):
+    async def serve(self, sessions, peer):
         try:
             asked = await self._receive()
-            worker = ConnectedWorker(sessions, asked.question, self._send, Peer(SECRET, "", ""))
+            worker = ConnectedWorker(sessions, asked.question, self._send, peer)
             await worker.admit()
         except CronCordError as error:
             await self._send(Answer(number=asked.number, failure=failure_of(error)))

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from croncord.clock.cluster import ClockReading, ClusterClock
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState
@@ -298,6 +298,9 @@ class SimulatedNode:
                 is_same_boot = me is not None and me.boot in ("", self.machine.boot)
                 if not is_same_boot or me.joining or me.capabilities != self.capabilities:
                     await member.propose(PutNode(at=self.clock.now(), node=self._node()))
+                if self.capabilities and not member.state.nodes[self.name].capabilities:
+                    await self.clock.sleep(0.5)  # until the feature level can store them
+                    continue
             except (NoLeader, OutcomeUnknown):
                 await self.clock.sleep(0.5)
             else:
@@ -321,7 +324,7 @@ class SimulatedNode:
             raft=f"{self.name}:1",
             labels=self.labels,
             max_runs=self.max_runs,
-            capabilities=self.capabilities,
+            capabilities=self.capabilities if self.member.state.has(Rule.NODE_CAPABILITIES) else (),
             version="0.2.0",
             level=1 if is_first_level else LEVEL,
             boot="" if is_first_level else self.machine.boot,
