@@ -68,9 +68,27 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         super().__init__()
         self._instant = 0.0
         self.lives: list[Life] = []
+        self.tcp = None
+        """What `asyncio.open_connection` uses."""
 
     def time(self) -> float:
         return self._instant
+
+    def idle_seconds(self) -> float:
+        """Return how long nothing will happen, once the current step has ended."""
+        self._drop_cancelled_timers()
+        return 0.0 if self._ready else self._scheduled[0].when() - self._instant
+
+    async def create_connection(self, protocol_factory, host, _port, **_options):
+        return await self.tcp.connect(protocol_factory, host)
+
+    def run_in_executor(self, _executor, function, *arguments) -> asyncio.Future:
+        """Call it in this thread."""
+
+        async def call():
+            return function(*arguments)
+
+        return self.create_task(call())
 
     def _run_once(self) -> None:
         self._drop_cancelled_timers()

@@ -177,6 +177,8 @@ class SimulatedNode:
 
     _check = None
     """The `FileCheck` of a node that has files."""
+    clock_type = SkewedClock
+    peers_type = SimulatedPeers
 
     def __init__(self, world: "World", name: str, labels: dict[str, str], max_runs: int) -> None:
         self.world = world
@@ -226,9 +228,9 @@ class SimulatedNode:
             habits=world.habits,
             before_snapshot=self.run_history.flush,
         )
-        self.clock = ClusterClock(SkewedClock(self.machine))
+        self.clock = ClusterClock(self.clock_type(self.machine))
         self.book = NodeReports(self.clock)
-        peers = SimulatedPeers(world, self.name)
+        self.peers = peers = self.peers_type(world, self.name)
         self.clock_watch = ClockWatch(
             name=self.name, replica=self.member, clock=self.clock, book=self.book, ask=peers.clock
         )

@@ -1,0 +1,160 @@
+"""What happens on hosts and to channels. A method with `seconds` returns what repairs its fault."""
+
+import asyncio
+from contextlib import suppress
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.errors import CronCordError
+from croncord.state.cluster.nodes import DrainNode
+from croncord.state.jobs import PauseJob
+from croncord.state.runs.results import FinishRuns, RunResult
+from tests.simulation.promises import jobs
+from tests.simulation.promises.facts import Restore
+from tests.simulation.promises.observer import record_of
+
+_JOIN_TRIES = 3
+_NOTICE_SECONDS = 7
+
+
+class Events:
+    def __init__(self, world, history):
+        self._world, self._history = world, history
+        self._backup = None
+
+    async def set_exit_code(self, job, case, code):
+        codes = self._world.exit_codes.setdefault(job, {})
+        codes.pop(case, None)
+        if code:
+            codes[case] = code
+
+    async def set_seconds(self, job, seconds):
+        self._world.script_seconds[job] = seconds
+
+    # Faults
+
+    async def cut(self, host):
+        self._world.hosts[host].cut_off()
+        return self._world.hosts[host].reconnect
+
+    async def cut_one_way(self, host):
+        self._world.network.cuts |= {(it, host) for it in self._world.hosts if it != host}
+        return self._world.hosts[host].reconnect
+
+    async def crash(self, host):
+        node = self._world.hosts[host]
+        node.kill()
+        return self._disturb(host, lambda: node.life or node.boot())
+
+    async def power_cut(self, host):
+        self._world.hosts[host].power_cut()
+        self._history.power_cuts.append((host, self._world.time))
+        return await self.crash(host)
+
+    async def freeze(self, host):
+        node = self._world.hosts[host]
+        if not node.is_up:
+            return None
+        life = node.life
+        life.freeze()
+        return self._disturb(host, lambda: life is node.life and life.thaw())
+
+    async def fill_disk(self, host):
+        node = self._world.hosts[host]
+
+        def set_full(is_full):
+            node.machine.store.is_broken = is_full
+            if node.life:
+                node.journal.broken = is_full
+
+        set_full(True)
+        return self._disturb(host, lambda: set_full(False))
+
+    async def set_clock(self, host, offset):
+        node = self._world.hosts[host]
+        node.set_clock(offset * 1000)
+        return self._disturb(host, lambda: node.set_clock(0))
+
+    async def slow_network(self):
+        habits = self._world.habits
+        habits.loss, habits.repeat, habits.delay_seconds = 0.1, 0.2, (0.001, 0.3)
+
+        def repair():
+            habits.loss, habits.repeat, habits.delay_seconds = 0, 0, (0.001, 0.02)
+
+        return repair
+
+    async def lose_members(self):
+        repairs = [await self.crash(it) for it in self._world.nodes]
+        return lambda: [repair() for repair in repairs]
+
+    async def break_channel(self, channel, fault):
+        receiver = self._world.internet.at(self._history.setup.receivers.get(channel, channel))
+        receiver.fault = fault
+        return lambda: setattr(receiver, "fault", "")
+
+    def _disturb(self, host, repair=lambda: None):
+        period = [self._world.time, float("inf")]
+        self._history.disturbances[host].append(period)
+
+        def end():
+            repair()
+            period[1] = self._world.time
+
+        return end
+
+    # An admin on the hosts
+
+    async def join(self, host, *, is_new_disk=False):
+        """A node that the cluster lists as up cannot be replaced, so the admin stops it first."""
+        world, worker = self._world, self._world.hosts[host]
+        end = self._disturb(host, lambda: worker.life or worker.boot())
+        worker.kill()
+        if is_new_disk:
+            worker.wipe()
+            self._history.wipes.append((host, world.time))
+        for _ in range(_JOIN_TRIES):
+            if await world.join(host, jobs.WORKERS[host]):
+                break
+            await asyncio.sleep(_NOTICE_SECONDS)
+        end()
+
+    async def back_up(self):
+        if self._world.leader():
+            self._backup = self._world.backup()
+
+    async def restore(self, *, on_same_hosts, catch_up):
+        world, history = self._world, self._history
+        if self._backup is None:
+            return
+        backup_at = world.seconds(self._backup[0])
+        for name in world.nodes:
+            self._disturb(name)()
+            if not on_same_hosts:
+                history.wipes.append((name, world.time))
+        rows = world.restore(self._backup, on_same_hosts=on_same_hosts, catch_up=catch_up)
+        history.restores.append(Restore(backup_at, world.time, on_same_hosts, catch_up))
+        history.records = {it.id: record_of(world, it) for it in rows}
+
+    # A worker in the wrong hands
+
+    async def forge(self, host, job):
+        """Have a worker claim results of other nodes' runs, and act as an admin."""
+        world, worker = self._world, self._world.hosts[host]
+        if not worker.is_connected:
+            return
+        state, at = world.account.state, world.instant()
+        commands = [PauseJob(at=at, job_id=world.job_ids.get(job, job), paused=True)]
+        commands.append(DrainNode(at=at, name="n1", draining=True))
+        for run in (*state.open_runs.values(), *state.lost.values()):
+            if run.node != host:
+                result = RunResult(
+                    run_id=run.id, attempt=run.attempt, state=RunState.SUCCEEDED, finished_at=at
+                )
+                commands += [FinishRuns(at=at, node=it, results=(result,)) for it in (host, run.node)]
+
+        async def propose_all():
+            for command in commands:
+                with suppress(CronCordError):
+                    await worker.attachment.propose(command)
+
+        await asyncio.wait([worker.life.spawn(propose_all())], timeout=10)

@@ -1,0 +1,190 @@
+"""What the checker is told, as plain data. Times are seconds since the first midnight."""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+MINUTE, HOUR, DAY = 60, 3600, 86400
+
+SCHEDULES = {
+    "0 3 * * *": (3 * HOUR, range(7)),
+    "2 3 * * *": (3 * HOUR + 2 * MINUTE, range(7)),
+    "0 15 * * *": (15 * HOUR, range(7)),
+    "0 3 * * mon,thu": (3 * HOUR, (0, 3)),
+}
+"""Each with its time of day and its days. The first day is a Monday."""
+
+
+def times_of(schedules, after: float, until: float) -> list[int]:
+    return sorted(
+        {
+            day * DAY + time
+            for time, weekdays in (SCHEDULES[it] for it in schedules if it in SCHEDULES)
+            for day in range(int(after // DAY), int(until // DAY) + 1)
+            if day % 7 in weekdays and after < day * DAY + time <= until
+        }
+    )
+
+
+def when(time: float) -> str:
+    day, seconds = divmod(time, DAY)
+    return f"day {day:.0f} {seconds // HOUR:02.0f}:{seconds % HOUR // MINUTE:02.0f}:{seconds % MINUTE:04.1f}"
+
+
+class Violation(NamedTuple):
+    promise: str
+    rule: str
+    text: str
+
+
+@dataclass(frozen=True)
+class Job:
+    """What users have asked for. A name begins with the job's only tag."""
+
+    name: str
+    schedules: tuple[str, ...]
+    scheduled_values: frozenset[str]
+    """The values of its parameter that a schedule gives."""
+    paused_until: float
+    muted_until: float
+    """0 without a pause or mute, and infinite without an end."""
+    channels: tuple[str, ...]
+    after_failures: int
+    expected_within: int | None
+    is_heartbeat: bool
+    is_every_node: bool
+    upstream: str
+    is_moving: bool
+    """It is being adopted or released, so cron can own its times."""
+    owners: frozenset[str]
+    """The nodes that have confirmed that they start it themselves."""
+
+
+@dataclass(frozen=True)
+class Setup:
+    jobs: dict[str, Job] = field(default_factory=dict)
+    """By ID."""
+    nodes: frozenset[str] = frozenset()
+    awaited: frozenset[str] = frozenset()
+    """The nodes that have not joined again since a restore."""
+    paused_until: float = 0
+    default_channels: tuple[str, ...] = ()
+    channels_by_tag: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    receivers: dict[str, str] = field(default_factory=dict)
+    """By channel, the host to which it sends."""
+    is_upgraded: bool = False
+
+
+class Start(NamedTuple):
+    """What a script did, or what a job elsewhere has reported. Cron's has no `job_id`."""
+
+    job: str
+    job_id: str
+    run_id: str
+    attempt: int
+    node: str
+    value: str
+    time: int | None
+    """Its scheduled time; None if a user or another job has started it."""
+    began: float
+    ended: float
+    result: str
+    """`succeeded`, `failed`, `timed_out`, `killed`, or `lost` in a power cut."""
+    is_autonomous: bool = False
+
+
+class Record(NamedTuple):
+    run_id: str
+    job_id: str
+    attempt: int
+    node: str
+    target: str
+    value: str
+    time: float
+    is_scheduled: bool
+    upstream: str
+    state: str
+    reason: str
+    finished: float
+
+
+class Problem(NamedTuple):
+    key: str
+    kind: str
+    job_id: str
+    is_acknowledged: bool
+
+
+class Look(NamedTuple):
+    """What users see at a quiet moment."""
+
+    problems: list[Problem]
+    failures: set[tuple[str, str, str]]
+    """The job ID, node and value of each open failure."""
+    in_contact: frozenset[str]
+    """The nodes that can report to the cluster."""
+    receivers: dict
+    """By host."""
+
+
+class Exchange(NamedTuple):
+    """An API request, with its response and the commands that it has caused."""
+
+    account: str
+    route: str
+    request: str
+    status: int
+    response: str
+    commands: str
+
+
+class Acknowledgment(NamedTuple):
+    """One without an end time."""
+
+    job: str | None
+    """None for all jobs."""
+    at: float
+
+
+class Restore(NamedTuple):
+    backup_at: float
+    at: float
+    keeps_history: bool
+    catches_up: bool
+
+
+class History:
+    """All that has happened so far."""
+
+    def __init__(self):
+        self.setups: list[tuple[float, Setup]] = [(0, Setup())]
+        self.scripts: list[Start] = []
+        self.elsewhere: list[Start] = []
+        """The starts by cron, and the pings."""
+        self.records: dict[str, Record] = {}
+        self.commands: list[tuple[str, str, str]] = []
+        """The actor and the kind of each committed command, and the text of an account's."""
+        self.acknowledgments: list[Acknowledgment] = []
+        self.restores: list[Restore] = []
+        self.disturbances: dict[str, list[list[float]]] = defaultdict(list)
+        """By host, when its daemon was stopped, or had a full disk or a wrong clock."""
+        self.power_cuts: list[tuple[str, float]] = []
+        self.wipes: list[tuple[str, float]] = []
+        self.takeovers: list[tuple[str, float]] = []
+        """Each node that a user has removed, and each job that a user has reclaimed."""
+
+    @property
+    def setup(self) -> Setup:
+        return self.setups[-1][1]
+
+    @property
+    def starts(self) -> list[Start]:
+        return self.scripts + self.elsewhere
+
+    def setups_in(self, after: float, until: float) -> list[Setup]:
+        first = next(setup for at, setup in reversed(self.setups) if at <= max(after, 0))
+        return [first, *(setup for at, setup in self.setups if after < at <= until)]
+
+    def gap_at(self, time: float) -> Restore | None:
+        """Return the last restore whose backup knows nothing of that time."""
+        return next((it for it in reversed(self.restores) if it.backup_at - 1 <= time <= it.at), None)

@@ -1,0 +1,148 @@
+"""Turns the world's scripts, records and settings into the checker's plain facts."""
+
+import asyncio
+import math
+import re
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.feature_level import LEVEL
+from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.cluster.awaited import awaited_node
+from croncord.state.notifications.outbox import MUTES
+from croncord.state.quiet.table import CLUSTER, pause_details
+from tests.simulation.promises.facts import Job, Look, Problem, Record, Setup, Start
+
+_SCHEDULED = ("schedule", "catch_up", "every_node")
+_FLAGS = ("true", "false")
+_RESULTS = {"exited 0": "succeeded", "power": "lost", "": "running"}
+
+
+def _value(scope):
+    """The default counts as no value."""
+    return "" if scope in (None, "full") else scope
+
+
+def _value_in(work):
+    found = re.search(r"SCOPE=(\w+)", work)
+    return _value(found and found[1])
+
+
+def setup_of(world):
+    state = world.account.state
+    rule = state.notify_rule
+    return Setup(
+        jobs={it.id: _job_of(world, it) for it in state.jobs.values()},
+        nodes=frozenset(state.nodes),
+        awaited=frozenset(it for it in world.hosts if awaited_node(state, it)),
+        paused_until=world.seconds(pause_details(state, CLUSTER).until) if state.paused else 0,
+        default_channels=rule.channels,
+        channels_by_tag={it.tag: it.channels for it in rule.routes},
+        receivers={it.name: it.shown.split("/")[2] for it in state.channels.values()},
+        is_upgraded=state.level == LEVEL,
+    )
+
+
+def _job_of(world, job):
+    state, spec = world.account.state, job.spec
+    mute, adoption = MUTES.of(state).get(job.id), ADOPTIONS.of(state).get(job.id)
+    values = {
+        _value(it.by_schedule.get(schedule))
+        for it in spec.parameters
+        for schedule in spec.schedule
+    }
+    return Job(
+        name=job.name,
+        schedules=spec.schedule,
+        scheduled_values=frozenset(values or {""}),
+        paused_until=world.seconds(pause_details(state, job.id).until) if spec.paused else 0,
+        muted_until=math.inf if spec.notify.muted else world.seconds(mute.until) if mute else 0,
+        channels=spec.notify.channels,
+        after_failures=spec.notify.after_failures,
+        expected_within=spec.expect_within_seconds,
+        is_heartbeat=spec.heartbeat,
+        is_every_node=spec.target.every_node,
+        upstream=spec.after[0].job if spec.after else "",
+        is_moving=bool(adoption and (adoption.is_moving or adoption.is_stopped)),
+        owners=frozenset(
+            it.node for it in state.delegations.of_job(job.id).values() if it.is_confirmed
+        ),
+    )
+
+
+def start_of(world, witness):
+    said = witness.environment
+    time = world.seconds(datetime.fromisoformat(witness.nominal))
+    return Start(
+        job=said["CRONCORD_JOB"],
+        job_id=witness.job_id,
+        run_id=witness.key.run_id,
+        attempt=witness.key.attempt,
+        node=witness.node,
+        value=_value(said.get("SCOPE")),
+        time=time if witness.trigger in _SCHEDULED else None,
+        began=witness.began,
+        ended=math.inf if witness.ended is None else witness.ended,
+        result=_RESULTS.get(witness.how, "failed" if "exited" in witness.how else witness.how),
+        is_autonomous=not witness.fence,
+    )
+
+
+def record_of(world, run):
+    """Accept the stored record, or its JSON from the API."""
+    it = run if isinstance(run, dict) else msgspec.structs.asdict(run)
+
+    def seconds(field):
+        value = it[field]
+        return world.seconds(datetime.fromisoformat(value) if isinstance(value, str) else value)
+
+    return Record(
+        run_id=it["id"],
+        job_id=it["job_id"],
+        attempt=it["attempt"],
+        node=it["node"] or "",
+        target=it["target"],
+        value=_value(it["environment"].get("SCOPE")),
+        time=seconds("nominal_time"),
+        is_scheduled=it["trigger"] in _SCHEDULED,
+        upstream=it["upstream"],
+        state=str(it["state"]),
+        reason=str(it["reason"] or ""),
+        finished=seconds("finished_at"),
+    )
+
+
+async def look(world, history):
+    """Return what an admin sees; None without a quorum."""
+    leader = world.leader()
+    if leader is None or 2 * len(leader.member.answering()) <= len(world.nodes):
+        return None
+    page, failures = await world.get("/problems"), []
+    if page is None:
+        return None
+    if any(it["kind"] == "failure" for it in page["items"]):
+        pages = await asyncio.gather(*(world.get(f"/failures?acknowledged={it}") for it in _FLAGS))
+        if None in pages:
+            return None
+        failures = [it for page in pages for it in page["items"]]
+    members = {it for it in leader.member.answering() if world.nodes[it].is_up}
+    workers = {it.name for it in world.hosts.values() if getattr(it, "is_connected", False)}
+    return Look(
+        problems=[
+            Problem(it["key"], it["kind"], it["job_id"], bool(it["acknowledged_by"]))
+            for it in page["items"]
+        ],
+        failures={(it["job_id"], it["node"], _value_in(it["work"])) for it in failures},
+        in_contact=frozenset(members | workers),
+        receivers={it: world.internet.at(it) for it in history.setup.receivers.values()},
+    )
+
+
+async def all_records(world):
+    found, cursor = [], ""
+    while cursor is not None:
+        page = await world.get(f"/runs?limit=500&cursor={cursor}")
+        found += [record_of(world, it) for it in page["items"]]
+        cursor = page["next_cursor"]
+    return found

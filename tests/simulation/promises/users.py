@@ -1,0 +1,70 @@
+"""Sends the requests of a story's accounts to the API."""
+
+import json
+from urllib.parse import urlsplit
+
+from tests.simulation.promises.facts import Acknowledgment, Exchange, Start
+from tests.simulation.promises.hosts import ADMIN_TOKEN
+
+_PING_RESULTS = {"": "succeeded", "fail": "failed"}
+
+
+class Users:
+    def __init__(self, world, history):
+        self._world, self._history = world, history
+        self._tokens = {"admin": {"token": ADMIN_TOKEN}}
+        self._urls = {}
+        """By job, the IDs and the key in its URL."""
+
+    async def request(self, step):
+        world, history = self._world, self._history
+        method, path = step.action.split()
+        path = f"/api/v1{path.format_map(await self._path_values(step))}"
+        body = step.given.get("body") or b""
+        token = "" if "{key}" in step.action else self._tokens.get(step.account, {}).get("token")
+        members = [it.name for it in world.nodes.values() if it.is_up] or ["n1"]
+        known, began = len(history.commands), world.time
+        status, content = await world.http(
+            method, path, body, token=token, member=world.rng.choice(members)
+        )
+        response = content.decode()
+        if not 200 <= status < 300:
+            world.log(f"  refused: {status} {json.loads(response or '{}').get('detail', '')}")
+        if 200 <= status < 300:
+            self._remember(step, response)
+        if not 400 <= status < 500:
+            self._note(step, began, is_certain=200 <= status < 300)
+        own = (text for by, _, text in history.commands[known:] if by == f"token:{step.account}")
+        return Exchange(step.account, step.action, f"{path} {body}", status, response, " ".join(own))
+
+    async def _path_values(self, step):
+        values, job = dict(step.given), step.given.get("job")
+        if "run" in values:
+            page = await self._world.get(f"/runs?job={job}&limit=1")
+            values["run"] = page["items"][0]["id"] if page and page["items"] else "none"
+        if "id" in values:
+            values["id"] = self._tokens.get(values["id"], {}).get("id", "none")
+        values["job_id"], values["key"] = self._urls.get(job, ("none", "none"))
+        return values
+
+    def _remember(self, step, response):
+        if step.action == "POST /tokens":
+            self._tokens[step.given["body"]["name"]] = json.loads(response)
+        elif step.action == "POST /jobs/{job}/addresses":
+            self._urls[step.given["job"]] = urlsplit(json.loads(response)["url"]).path.split("/")[-2:]
+
+    def _note(self, step, began, *, is_certain):
+        """Tell the checker of a request that has had an effect, or may have."""
+        history, now, given = self._history, self._world.time, step.given
+        if step.action.endswith(":acknowledge") and given["body"].keys() <= {"job", "all"}:
+            history.acknowledgments.append(Acknowledgment(given["body"].get("job"), now))
+        elif step.action.startswith("POST /ping") and given["job"] in self._urls:
+            result = _PING_RESULTS.get(given.get("event", ""))
+            if result == "succeeded" or (result and is_certain):
+                job_id = self._urls[given["job"]][0]
+                ping = Start(given["job"], job_id, "", 1, "", "", None, began, now, result)
+                history.elsewhere.append(ping)
+        elif step.action.startswith("DELETE /nodes"):
+            history.takeovers.append((given["name"], now))
+        elif step.action.endswith("/reclaim"):
+            history.takeovers.append((given["job"], now))
