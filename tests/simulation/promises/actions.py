@@ -143,7 +143,10 @@ def _acknowledge(d):
     terms = d.one({}, {}, {"for_seconds": int(d.duration()) + 1}, {"any_error": True})
     every = d.one({"job": job}, {"all": True})
     first, undo = d.one(
-        (step("POST /problems:acknowledge", body={"job": job} | terms), "POST /problems:unacknowledge"),
+        (
+            step("POST /problems:acknowledge", body={"job": job} | terms),
+            "POST /problems:unacknowledge",
+        ),
         (step("POST /failures:acknowledge", body=every), "POST /failures:unacknowledge"),
     )
     return [first, *d.one([], [], [step(undo, after=d.duration(), body={"job": job})])]

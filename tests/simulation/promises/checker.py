@@ -128,7 +128,10 @@ def _untrue(history, records):
         if not is_true and not _may_be_unknown(history, script, record):
             yield Violation(ONCE, "untrue", f"{_told(script)} has the record {record}")
     for it in records.values():
-        is_result = it.state in ("succeeded", "timed_out") or (it.state, it.reason) == ("failed", "")
+        is_result = it.state in ("succeeded", "timed_out") or (it.state, it.reason) == (
+            "failed",
+            "",
+        )
         if is_result and it.node and (it.run_id, it.attempt) not in scripts:
             yield Violation(ONCE, "invented", f"no script ran for {it}")
 
@@ -264,7 +267,9 @@ def _owed_work(history, look, now):
 
 
 def _is_given_up(history, setback, now):
-    if setback.node and any(node == setback.node and at > setback.at for node, at in history.takeovers):
+    if setback.node and any(
+        node == setback.node and at > setback.at for node, at in history.takeovers
+    ):
         return True
     for it in history.acknowledgments:
         for setup in history.setups_in(it.at - _STARTUP, it.at) if it.at > setback.at else ():
@@ -277,7 +282,9 @@ def _is_given_up(history, setback, now):
 
 
 def _will_be_repeated(setup, job, value):
-    has_upstream = any(it.name == job.upstream and it.paused_until < math.inf for it in setup.jobs.values())
+    has_upstream = any(
+        it.name == job.upstream and it.paused_until < math.inf for it in setup.jobs.values()
+    )
     is_started = job.is_heartbeat or has_upstream or job.schedules != ("@manual",)
     return is_started and value in job.scheduled_values and job.paused_until < math.inf
 
@@ -337,15 +344,22 @@ def _is_for(channel, history, problem, owed, now):
     # Exception: users have asked for silence, with an acknowledgment, a mute or `after_failures`.
     if problem.is_acknowledged or (job and job.muted_until > now):
         return False
+    # Exception: the user who has deleted an adopted job, or removed its node, was warned then.
+    if problem.key.endswith("/unowned"):
+        return False
     if job is None:
         return channel in setup.default_channels and problem.key != f"channel/{channel}"
     if problem.kind == "failure" and job.after_failures > 1:
         runs = defaultdict(set)
         for it in owed:
             runs[it.job_id, it.node, it.value].add(it.run)
-        if not any(len(it) >= job.after_failures for key, it in runs.items() if key[0] == problem.job_id):
+        if not any(
+            len(it) >= job.after_failures for key, it in runs.items() if key[0] == problem.job_id
+        ):
             return False
-    return channel in (job.channels or setup.channels_by_tag.get(job.name[0]) or setup.default_channels)
+    return channel in (
+        job.channels or setup.channels_by_tag.get(job.name[0]) or setup.default_channels
+    )
 
 
 def _is_named_by_outage(setup, receiver, problem, owed):

@@ -150,7 +150,9 @@ class Events:
                 result = RunResult(
                     run_id=run.id, attempt=run.attempt, state=RunState.SUCCEEDED, finished_at=at
                 )
-                commands += [FinishRuns(at=at, node=it, results=(result,)) for it in (host, run.node)]
+                commands += [
+                    FinishRuns(at=at, node=it, results=(result,)) for it in (host, run.node)
+                ]
 
         async def propose_all():
             for command in commands:

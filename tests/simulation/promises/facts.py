@@ -187,4 +187,6 @@ class History:
 
     def gap_at(self, time: float) -> Restore | None:
         """Return the last restore whose backup knows nothing of that time."""
-        return next((it for it in reversed(self.restores) if it.backup_at - 1 <= time <= it.at), None)
+        return next(
+            (it for it in reversed(self.restores) if it.backup_at - 1 <= time <= it.at), None
+        )

@@ -48,9 +48,7 @@ def _job_of(world, job):
     state, spec = world.account.state, job.spec
     mute, adoption = MUTES.of(state).get(job.id), ADOPTIONS.of(state).get(job.id)
     values = {
-        _value(it.by_schedule.get(schedule))
-        for it in spec.parameters
-        for schedule in spec.schedule
+        _value(it.by_schedule.get(schedule)) for it in spec.parameters for schedule in spec.schedule
     }
     return Job(
         name=job.name,

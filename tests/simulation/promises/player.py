@@ -86,7 +86,11 @@ class Player:
             return
         self.counts[step.action] += 1
         given = dict(step.given)
-        seconds = given.pop("seconds") if step.action not in ("set_seconds",) and "seconds" in given else 0
+        seconds = (
+            given.pop("seconds")
+            if step.action not in ("set_seconds",) and "seconds" in given
+            else 0
+        )
         if repair := await getattr(self._events, step.action)(**given):
             self._plan(self.world.time + seconds, self._repair, step, repair)
         if step.action in ("join", "restore"):
@@ -104,7 +108,9 @@ class Player:
         world, host = self.world, self.world.hosts[jobs.CRON_HOST]
         for time in itertools.count(3 * HOUR, DAY):
             await world.calendar.sleep(time + 1 - world.time)
-            if host.machine.booted_at is not None and jobs.CRON_LINE in host.crontab().splitlines(True):
+            if host.machine.booted_at is not None and jobs.CRON_LINE in host.crontab().splitlines(
+                True
+            ):
                 now = world.time
                 start = Start(jobs.CRON_JOB, "", "", 1, host.name, "", time, now, now, "succeeded")
                 self.history.elsewhere.append(start)
@@ -117,10 +123,18 @@ class Player:
             world.job_ids |= {it.name: job_id for job_id, it in setup.jobs.items()}
         if command is None or outcome.refusal:
             return
-        history.commands.append((command.by, type(command).__name__, repr(command) if command.by.startswith("token:") else ""))
+        history.commands.append(
+            (
+                command.by,
+                type(command).__name__,
+                repr(command) if command.by.startswith("token:") else "",
+            )
+        )
         for row in outcome.rows:
             history.records[row.id] = observer.record_of(world, row)
-            world.log(f"record: {row.job} {row.nominal_time:%d %H:%M} {row.node} {row.state} {row.reason or ''} {row.id[-4:]}")
+            world.log(
+                f"record: {row.job} {row.nominal_time:%d %H:%M} {row.node} {row.state} {row.reason or ''} {row.id[-4:]}"
+            )
 
     def _on_data(self, host, data):
         if host in jobs.WORKERS:
@@ -154,7 +168,9 @@ class Player:
         """Return the next time at which the product or the checker has something to do."""
         world, now = self.world, self.world.time
         stops = [now + _LONGEST_SKIP_SECONDS]
-        stops.append(times_of(self._schedules, now, now + 2 * DAY)[0] - _AROUND_SCHEDULED_SECONDS[0])
+        stops.append(
+            times_of(self._schedules, now, now + 2 * DAY)[0] - _AROUND_SCHEDULED_SECONDS[0]
+        )
         if (deadline := self._checker.deadline()) < math.inf:
             stops.append(min(deadline, now + max(_SHORTEST_SKIP_SECONDS, (deadline - now) / 3)))
         if world.leader() is None:

@@ -68,7 +68,9 @@ class Webhook(Receiver):
         elif event in ("delayed", "on_time"):
             subject = "delay"
         else:
-            subject = f"{'adoption' if event.startswith('adoption_') else 'job'}/{body['job']['id']}"
+            subject = (
+                f"{'adoption' if event.startswith('adoption_') else 'job'}/{body['job']['id']}"
+            )
         self._note(subject, is_open=event in _ALERTS)
 
 

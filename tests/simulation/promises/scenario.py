@@ -90,7 +90,10 @@ def main():
         story, began = story_of(seed), time.process_time()
         result = play(story)
         verdict = ": ".join(result.violation)[:300] if result.violation else "passed"
-        print(f"seed {seed}, {time.process_time() - began:.1f} s, {when(result.ended_at)}: {verdict}", flush=True)
+        print(
+            f"seed {seed}, {time.process_time() - began:.1f} s, {when(result.ended_at)}: {verdict}",
+            flush=True,
+        )
         failed += bool(result.violation)
         if result.violation and arguments.count == 1 and not arguments.whole:
             story, result = shortened(story, result)

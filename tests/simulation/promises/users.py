@@ -35,7 +35,9 @@ class Users:
         if not 400 <= status < 500:
             self._note(step, began, is_certain=200 <= status < 300)
         own = (text for by, _, text in history.commands[known:] if by == f"token:{step.account}")
-        return Exchange(step.account, step.action, f"{path} {body}", status, response, " ".join(own))
+        return Exchange(
+            step.account, step.action, f"{path} {body}", status, response, " ".join(own)
+        )
 
     async def _path_values(self, step):
         values, job = dict(step.given), step.given.get("job")
@@ -51,7 +53,9 @@ class Users:
         if step.action == "POST /tokens":
             self._tokens[step.given["body"]["name"]] = json.loads(response)
         elif step.action == "POST /jobs/{job}/addresses":
-            self._urls[step.given["job"]] = urlsplit(json.loads(response)["url"]).path.split("/")[-2:]
+            self._urls[step.given["job"]] = urlsplit(json.loads(response)["url"]).path.split("/")[
+                -2:
+            ]
 
     def _note(self, step, began, *, is_certain):
         """Tell the checker of a request that has had an effect, or may have."""
