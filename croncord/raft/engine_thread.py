@@ -347,13 +347,15 @@ class EngineThread:
         return known.own_term
 
     def answering(self) -> frozenset[str]:
-        """Return the leader and the members that responded recently. Empty on other nodes."""
+        """Return the leader and the connected members that responded recently. Empty on others."""
         engine = self._engine
         if engine is None or engine.role != LEADER:
             return frozenset()
         since = engine.now() - _ANSWERS_WITHIN * self._settings.heartbeat_seconds
-        heard = engine.last_response.copy().items()  # the engine thread may modify it
-        return frozenset({self._name, *(node.id for node, at in heard if at > since)})
+        # The engine thread may modify both.
+        heard, connected = engine.last_response.copy(), engine.connected.copy()
+        recent = (node.id for node, at in heard.items() if at > since and node in connected)
+        return frozenset({self._name, *recent})
 
     def forget(self, proposal: Proposal) -> None:
         """Stop retrying a proposal that has no waiter any more."""

@@ -184,7 +184,7 @@ class Replica(ReplicatedState, Protocol):
         """
 
     def answering(self) -> frozenset[str]:
-        """On the leader, return the members that responded recently, including this node."""
+        """On the leader, return itself and the connected members that responded recently."""
 
     def on_status_change(self, listener: Callable[[ReplicaStatus], None]) -> Callable[[], None]:
         """Subscribe to role, leader, term and quorum changes. Return an unsubscribe function."""

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import errno
+import math
 import os
 import shutil
 import socket
@@ -13,6 +14,7 @@ from unittest import mock
 import pytest
 
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
+from croncord.raft import engine_thread
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.membership import stand_alone, voters_of
 from croncord.raft.replica import RaftReplica
@@ -37,6 +39,18 @@ async def test_any_node_takes_a_command_and_reads_its_own_write(group):
         assert outcome.value.id == name
         assert name in replica.state.jobs
     assert len(await group.digests()) == 1
+
+
+async def test_only_a_connected_member_that_has_just_responded_is_answering(group, monkeypatch):
+    leader = await group.leader()
+    await eventually(lambda: leader.answering() == {*group.replicas})
+    monkeypatch.setattr(engine_thread, "_ANSWERS_WITHIN", 0)
+    assert leader.answering() == {leader.status().name}
+    monkeypatch.setattr(engine_thread, "_ANSWERS_WITHIN", math.inf)
+    stopped = next(name for name, it in group.replicas.items() if it is not leader)
+    await group.stop(stopped)
+    await eventually(lambda: stopped not in leader.status().reachable)
+    assert leader.answering() == {*group.replicas}
 
 
 async def test_a_read_after_a_barrier_sees_what_was_confirmed_elsewhere(group):
