@@ -98,7 +98,7 @@ Error responses have the media type `application/problem+json` and use the [Prob
 | 404 | The resource does not exist, or you cannot access it. |
 | 405 | The endpoint does not support this HTTP method. |
 | 409 | The request conflicts with the current state, for example because a name is already in use. |
-| 412 | The job's version does not satisfy `If-Match` or `If-None-Match`. |
+| 412 | The job's version does not satisfy `If-Match` or `If-None-Match`, or another edit was saved during yours. |
 | 413 | The request body is too large. |
 | 415 | The request body has an unsupported media type. |
 | 421 | The node does not accept the hostname in the `Host` header. |

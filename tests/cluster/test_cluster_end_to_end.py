@@ -65,11 +65,12 @@ def test_a_job_runs_on_its_second_and_the_history_has_one_record_per_scheduled_t
 
 
 def test_output_is_live_on_every_node_while_the_script_runs(fleet):
-    create(fleet["n1"], "slow", "echo first; sleep 3600\n", schedule="@manual")
+    create(fleet["n1"], "slow", "echo first; echo second >&2; sleep 3600\n", schedule="@manual")
     run = run_now(fleet["n1"], "slow")
+    log = f"/api/v1/runs/{run['id']}/log"
     for node in fleet.nodes:
         wait_for(
-            lambda node=node: node.call("GET", f"/api/v1/runs/{run['id']}/log").body == b"first\n",
+            lambda node=node: sorted(node.call("GET", log).body.split()) == [b"first", b"second"],
             what=f"live output on {node.name}",
         )
     fleet["n3"].post(f"/api/v1/runs/{run['id']}/kill", {"grace_seconds": 1})

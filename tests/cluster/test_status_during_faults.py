@@ -80,6 +80,8 @@ def test_a_stopped_follower_is_reported_at_once_by_every_interface(reused_fleet)
     assert (status, out.partition(":")[0]) == (0, f"{stopped.name} is down")
     assert "cannot tolerate a node failure" in out
     assert apis(asked) == (200, "bad", "0")
+    assert re.search(rf"\n(?!ok)\w+ +nodes +{stopped.name}\b", croncord(asked, "doctor")[1])
+    assert asked.call("GET", "/nodes").body.count(b"Down, last seen") == 1
     stopped.start()
     wait_told(asked, "Healthy: ")
 

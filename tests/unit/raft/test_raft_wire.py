@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import socket
 import time
 
 import pytest
@@ -35,6 +36,23 @@ def test_two_nodes_connect_and_talk_both_ways(ends, secret):
     assert turn_until(lambda: ada.received and bob.received, ada, bob)
     assert bob.received == [("ada", READ)]
     assert ada.received == [("bob", {"type": "hello"})]
+
+
+@pytest.mark.parametrize("secret", [SECRET, None])
+def test_a_message_is_readable_on_the_network_only_without_a_secret(ends, monkeypatch, secret):
+    sent, send = bytearray(), socket.socket.send
+
+    def record(self, data):
+        sent.extend(data)
+        return send(self, data)
+
+    monkeypatch.setattr(socket.socket, "send", record)
+    ada, bob = pair(ends, (secret, secret))
+    assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
+    sent.clear()
+    ada.transport.send(Node("bob"), {"type": "hello"})
+    assert turn_until(lambda: bob.received, ada, bob)
+    assert (b"hello" in sent) == (secret is None)
 
 
 @pytest.mark.parametrize("secrets", [(SECRET, b"another"), (SECRET, None), (None, SECRET)])

@@ -56,9 +56,9 @@ def test_what_fires_at_some_time_is_accepted(expr, zone, policy):
 @pytest.mark.parametrize("policy", POLICIES)
 def test_a_search_without_end_ends_with_nothing(policy):
     far = datetime(2150, 1, 1, tzinfo=UTC)
-    assert next_times("30 2 * 3 7L", "Europe/Berlin", far, 60, policy) == next_times(
-        "30 2 * 3 7L", "Europe/Berlin", far, 60, policy
-    )
+    in_the_gap = next_times("30 2 * 3 7L", "Europe/Berlin", far, 60, policy)
+    years = [] if policy in ("skip", "every") else [*range(2150, 2200)]
+    assert [it.year for it in in_the_gap] == years
     assert next_times("0 0 30 2 *", "Australia/Lord_Howe", far, 3, policy) == []
     assert next_times("* * * * *", "UTC", datetime(2200, 1, 1, tzinfo=UTC), 3, policy) == []
     assert next_times("* * * * *", "UTC", datetime.max.replace(tzinfo=UTC), 3, policy) == []

@@ -81,6 +81,23 @@ def test_a_tick_that_ran_by_the_wrong_clock(ahead_seconds, runs_again):
     assert all(run.id != early.id for run in runs), "its output has a place of its own"
 
 
+@pytest.mark.parametrize(("times", "is_repeated"), [(5, False), (6, True)])
+def test_early_runs_are_repeated_only_if_there_were_more_than_five(times, is_repeated):
+    cluster = Cluster()
+    cluster.add_job(schedule="* * * * *")
+
+    def run_all():
+        for minute in range(1, times + 1):
+            cluster.run_until(at(60 * minute))
+            for run in cluster.claim_all():
+                cluster.finish(run)
+                yield minute
+
+    minutes = [*run_all()]
+    cluster.set_back(at(10))
+    assert (len(minutes), [*run_all()]) == (times, minutes if is_repeated else [])
+
+
 def test_what_was_to_wait_some_seconds_does_not_wait_for_the_wrong_time():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", retries=Retries(count=1, delay_seconds=30))

@@ -15,6 +15,7 @@ from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.starting import LATER_MAX
 from tests.support.builders import Cluster, at, node
+from tests.support.state.snapshots import through_snapshot
 
 pytestmark = pytest.mark.heavy
 
@@ -53,6 +54,18 @@ def test_it_begins_at_its_time_with_its_values_as_the_job_is_then(cluster):
     assert run.environment == {"FORMAT": "pdf", "DAYS": "7"}
     cluster.finish(run)
     assert ended(cluster) == [("succeeded", "")]
+
+
+def test_it_starts_once_although_the_leader_changes(cluster):
+    asked, started = ask(cluster, cluster.add_job("job", "@manual")), []
+    for seconds, leader in ((HOUR - 2, "n2"), (HOUR, "n3"), (2 * HOUR, "n1")):
+        cluster.state = through_snapshot(cluster.state)
+        cluster.term, cluster.leader = cluster.term + 1, leader
+        cluster.run_until(at(seconds))
+        for run in cluster.claim_all():
+            cluster.finish(run)
+            started.append((run.id, seconds))
+    assert started == [(asked.id, HOUR)]
 
 
 def test_it_runs_on_every_node_that_is_there_then(cluster):

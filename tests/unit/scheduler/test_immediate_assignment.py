@@ -34,6 +34,9 @@ def test_it_is_claimed_too_for_a_node_that_answers():
         assert cluster.do(command).refusal is None
     run = cluster.state.run(asked.run_id)
     assert (run.node, run.state, run.claimed_at) == ("n2", RunState.RUNNING, cluster.now)
+    cluster.silent = {"n2": 61}
+    cluster.decide()
+    assert cluster.state.run(asked.run_id).state is RunState.LOST
 
 
 def test_a_node_claims_itself_while_it_may_be_an_older_release_or_run_what_was_lost():

@@ -65,6 +65,17 @@ def test_jobs_that_name_the_same_lock_run_one_after_another_in_the_order_asked()
     assert seen == ["a", "b", "c"]
 
 
+def test_waiting_runs_get_a_lock_in_the_order_of_their_scheduled_times():
+    cluster = Cluster()
+    ask(cluster, manual(cluster, "holder", "db"))
+    for name, minute in (("a", 3), ("b", 1), ("c", 2)):
+        cluster.add_job(name, f"{minute} 12 * * *", locks=("db",))
+    cluster.run_until(at(200))
+    for name in ("holder", "b", "c", "a"):
+        assert in_hand(cluster) == {name}
+        let_end(cluster, name)
+
+
 def test_a_semaphore_lets_so_many_in():
     cluster = Cluster()
     job = manual(cluster, "a", "db:2", overlap="allow")

@@ -85,6 +85,7 @@ LEFT_OUT = "runs missed between 2026-11-24 12:00:05 UTC and this run were not re
         ({"misfire": Misfire(policy="run_all", max_runs=40)}, 1000, 40),
         ({"retention": Retention(runs=7)}, 7, 1),
         ({"retention": Retention(runs=7), "misfire": Misfire(max_runs=9, policy="run_all")}, 9, 9),
+        ({"retention": Retention(runs=9000)}, 5000, 1),
         ({"paused": True}, 1000, 0),
         ({"schedule": "0 0 * * *"}, 100, 0),
     ],
@@ -99,8 +100,9 @@ def test_after_months_off_only_the_newest_ticks_have_records(fields, rows, launc
     told = [run for run in (*cluster.rows, *cluster.open_runs()) if run.nominal_time < late]
     assert len(told) == rows
     assert len([run for run in told if run.trigger is Trigger.CATCH_UP]) == launched
-    left_out = [run.detail for run in told if "were not recorded" in run.detail]
-    assert left_out == ([] if rows == 100 else [LEFT_OUT])
+    oldest = min(run.nominal_time for run in told)
+    left_out = [(it.nominal_time, it.detail) for it in told if "were not recorded" in it.detail]
+    assert left_out == ([] if rows == 100 else [(oldest, LEFT_OUT)])
 
 
 def test_a_calendar_may_let_a_tick_far_back_run():

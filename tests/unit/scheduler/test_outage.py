@@ -226,6 +226,17 @@ def test_the_next_run_does_not_wait_for_the_backlog():
     assert [run.trigger for run in cluster.claim_all()] == ["schedule"]
 
 
+def test_the_alert_and_the_failure_count_missed_runs_before_they_have_records():
+    cluster = new_cluster()
+    cluster.limits = replace(cluster.limits, records=20)
+    cluster.add_job(schedule=SCHEDULE, misfire=Misfire(policy="skip"))
+    restart(cluster)
+    run_scripts(cluster)
+    assert len(cluster.rows) < 30
+    assert sum(it.count for it in cluster.state.failures.values()) == len(TIMES)
+    assert [1 + it.notice.more for it in cluster.state.deliveries.values()] == [len(TIMES)]
+
+
 def fail_over(cluster):
     (command,) = cluster.plan().commands
     cluster.do(command)

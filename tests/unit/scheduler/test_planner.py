@@ -4,6 +4,7 @@ import pytest
 
 from croncord.domain.model import JobSpec, Misfire, Parameter, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import run_id
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob, PutJob
@@ -18,6 +19,7 @@ def test_a_tick_is_decided_before_its_instant_and_only_once():
     cluster.run_until(at(59.1))
     (run,) = cluster.open_runs()
     assert (run.nominal_time, run.trigger, run.state) == (at(60), "schedule", "pending")
+    assert run.node is not None
     cluster.run_until(at(60.5))
     assert cluster.open_runs() == [run]
 
@@ -155,12 +157,14 @@ def test_after_a_long_outage_every_tick_has_a_record_and_run_once_launches_only_
     assert [run.nominal_time for run in cluster.open_runs()] == [at(3 * 3600)]
 
 
-def test_a_short_gap_is_only_a_late_start():
+@pytest.mark.parametrize(("late", "starts"), [(5, True), (29.9, True), (30.1, False)])
+def test_a_short_gap_is_only_a_late_start(late, starts):
     cluster = Cluster()
     cluster.add_job(misfire=Misfire(policy="skip"))
-    cluster.now = at(65)
+    cluster.now = at(60 + late)
     cluster.decide()
-    assert [run.trigger for run in cluster.open_runs()] == [Trigger.SCHEDULE]
+    assert [run.trigger for run in cluster.claim_all()] == ([Trigger.SCHEDULE] if starts else [])
+    assert cluster.outcomes() == ([] if starts else [("12:01:00", "missed", "late")])
 
 
 def test_ticks_of_a_paused_job_are_skipped_and_not_caught_up_after_resume():
@@ -197,16 +201,33 @@ def test_pending_runs_of_an_unreachable_node_move_and_running_ones_are_lost_afte
     cluster.decide()
     on_n2 = [run for run in cluster.open_runs() if run.node == "n2"]
     cluster.claim(on_n2[0])
+    cluster.silent = {"n2": 4.9}
+    cluster.decide()
+    assert cluster.state.nodes["n2"].up is True
     cluster.silent = {"n2": 6}
     cluster.decide()
     assert cluster.state.nodes["n2"].up is False
     assert cluster.state.open_runs[on_n2[0].id].node == "n2"
     assert cluster.state.open_runs[on_n2[1].id].node == "n3"
+    cluster.silent = {"n2": 59.9}
+    cluster.decide()
+    assert cluster.rows == []
     cluster.silent = {"n2": 61}
     cluster.decide()
     assert [(row.id, row.state, row.reason) for row in cluster.rows] == [
         (on_n2[0].id, "lost", "node_down")
     ]
+
+
+def test_a_lost_run_is_not_repeated_by_default_and_holds_up_no_later_run():
+    cluster = Cluster()
+    cluster.add_job(overlap="skip")
+    cluster.run_until(at(60))
+    (lost,) = cluster.claim_all()
+    cluster.silent = {lost.node: 61}
+    cluster.run_until(at(120))
+    assert cluster.outcomes() == [("12:01:00", "lost", "node_down")]
+    assert [run.nominal_time for run in cluster.claim_all()] == [at(120)]
 
 
 def test_run_claimed_before_the_first_report_of_a_returning_node_is_not_lost():
@@ -273,6 +294,22 @@ def test_a_failed_run_is_retried_after_its_delay_and_keeps_one_record():
     assert nodes[0] != nodes[1]
 
 
+@pytest.mark.parametrize("other", ["n1", "n3"], ids=["leader", "quiet"])
+@pytest.mark.parametrize("other_node", [False, True])
+def test_other_node_sends_a_retry_also_to_the_leader_or_a_quiet_node(other, other_node):
+    cluster = Cluster()
+    cluster.quiet = frozenset({"n3"})
+    retries = Retries(count=1, delay_seconds=1, other_node=other_node)
+    target = Target(nodes=("n2", other))
+    cluster.trigger(cluster.add_job(schedule="@manual", retries=retries, target=target))
+    cluster.decide()
+    (first,) = cluster.claim_all()
+    cluster.finish(first, RunState.FAILED)
+    cluster.run_until(at(1))
+    (second,) = cluster.claim_all()
+    assert (first.node, second.node) == ("n2", other if other_node else "n2")
+
+
 def test_a_run_without_a_matching_node_waits_and_is_missed_when_its_window_ends():
     cluster = Cluster()
     cluster.add_job(
@@ -296,10 +333,12 @@ def test_a_waiting_run_starts_when_a_matching_node_joins():
     assert (run.node, run.reason) == ("n4", None)
 
 
-@pytest.mark.parametrize("kind", ["draining", "full", "clock"])
+@pytest.mark.parametrize("kind", ["down", "draining", "full", "clock"])
 def test_nodes_that_must_not_get_work_get_none(kind):
     cluster = Cluster("n1", "n2", "n3")
-    if kind == "draining":
+    if kind == "down":
+        cluster.silent = {"n2": 6}
+    elif kind == "draining":
         cluster.do(DrainNode(at=NOON, name="n2", draining=True))
     elif kind == "full":
         cluster.do(PutNode(at=NOON, node=node("n2", max_runs=1)))
@@ -313,18 +352,29 @@ def test_nodes_that_must_not_get_work_get_none(kind):
     assert len(on_n2) == (1 if kind == "full" else 0)
 
 
-def test_when_all_are_full_runs_wait_for_a_place():
+@pytest.mark.parametrize("name", ["n1", "n2"], ids=["leader", "follower"])
+@pytest.mark.parametrize("offset_ms", [-5001, -5000, 5000, 5001])
+def test_a_node_gets_runs_only_while_its_clock_is_within_five_seconds(name, offset_ms):
     cluster = Cluster("n1", "n2")
-    cluster.do(PutNode(at=NOON, node=node("n2", max_runs=1)))
-    job = cluster.add_job(schedule="@manual", overlap="allow")
-    for index in range(3):
-        cluster.trigger(job, key=str(index))
+    cluster.offsets_ms = {name: offset_ms}
+    cluster.trigger(cluster.add_job(schedule="@manual", target=Target(nodes=(name,))))
     cluster.decide()
-    assert [run.node for run in cluster.open_runs()].count("n2") == 1
-    cluster.finish(cluster.claim_all()[0])
+    assert len(cluster.claim_all()) == (1 if abs(offset_ms) == 5000 else 0)
+
+
+def test_when_all_are_full_runs_wait_for_a_place():
+    cluster = Cluster()
+    for name in ("n1", "n2", "n3"):
+        cluster.do(PutNode(at=NOON, node=node(name, max_runs=1)))
+        cluster.trigger(cluster.add_job(name, "@manual", target=Target(nodes=(name,))))
     cluster.decide()
-    assert [run.node for run in cluster.open_runs()].count("n2") == 1
-    assert len(cluster.open_runs()) == 2
+    running = {run.node: run for run in cluster.claim_all()}
+    waiting = cluster.trigger(cluster.add_job(schedule="@manual"))
+    cluster.run_until(at(60))
+    assert (len(running), cluster.claim_all(), cluster.rows) == (3, [], [])
+    cluster.finish(running["n3"])
+    cluster.decide()
+    assert [(run.id, run.node) for run in cluster.claim_all()] == [(waiting.id, "n3")]
 
 
 def test_an_every_node_job_has_one_record_per_node_also_for_the_one_that_is_down():
@@ -332,9 +382,10 @@ def test_an_every_node_job_has_one_record_per_node_also_for_the_one_that_is_down
     cluster.add_job(target=Target(every_node=True))
     cluster.silent = {"n3": 10}
     cluster.run_until(at(60))
-    assert [(run.target, run.node, run.shard_index, run.shard_count) for run in cluster.open_runs()]
-    assert {run.target for run in cluster.open_runs()} == {"n1", "n2"}
-    assert [(row.target, row.reason) for row in cluster.rows] == [("n3", Reason.NODE_DOWN)]
+    shards = [(it.target, it.node, it.shard_index, it.shard_count) for it in cluster.open_runs()]
+    assert sorted(shards) == [("n1", "n1", 0, 3), ("n2", "n2", 1, 3)]
+    (row,) = cluster.rows
+    assert (row.target, row.state, row.reason) == ("n3", RunState.MISSED, Reason.NODE_DOWN)
 
 
 def test_runs_of_a_removed_node_are_lost_at_once():
@@ -367,7 +418,8 @@ def test_jitter_delays_the_start_but_not_the_identity_of_a_tick():
     cluster.run_until(at(61))
     (run,) = cluster.open_runs()
     assert run.nominal_time == at(60)
-    assert at(60) <= run.due_at < at(90)
+    assert at(60) < run.due_at < at(90)
+    assert run.id == run_id(job.id, at(60))
     other = Cluster(leader="n2")
     assert other.add_job(jitter_seconds=30) == job
     other.run_until(at(61))

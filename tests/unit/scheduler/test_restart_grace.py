@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from croncord.domain.model import Target
-from croncord.state.cluster.nodes import DrainNode
-from tests.support.builders import NOON, Cluster
+from croncord.domain.model import Target, WaitCondition
+from croncord.state.cluster.nodes import DrainNode, PutNode
+from tests.support.builders import NOON, Cluster, node
 
 
 def be_silent(cluster, since, until):
@@ -69,6 +69,23 @@ def test_no_run_waits_for_a_drained_node():
     cluster, _ = cluster_with_job()
     cluster.do(DrainNode(at=cluster.now, name="n3", draining=True))
     be_silent(cluster, 45, 60)
+    assert results(cluster) == [("missed", "node_down")]
+
+
+@pytest.mark.parametrize(("ephemeral_seconds", "waiting"), [(0, ["n3"]), (300, [])])
+def test_no_run_waits_for_an_ephemeral_worker(ephemeral_seconds, waiting):
+    cluster = Cluster("n1", "n2")
+    worker = node("n3", role="worker", ephemeral_seconds=ephemeral_seconds, changed_at=NOON)
+    cluster.do(PutNode(at=NOON, node=worker))
+    cluster.add_job(target=Target(every_node=True))
+    be_silent(cluster, 45, 60)
+    assert [run.target for run in cluster.open_runs()] == waiting
+
+
+def test_no_run_with_conditions_waits_for_its_node():
+    cluster, _ = cluster_with_job(wait_for=(WaitCondition(file="/in/orders.csv"),))
+    cluster.now, cluster.silent = NOON + timedelta(seconds=60), {"n3": 15}
+    cluster.decide()
     assert results(cluster) == [("missed", "node_down")]
 
 

@@ -29,6 +29,10 @@ def unit(*arguments, **environment):
     return unit_of(["serve", *arguments, "--print-unit"], environment)
 
 
+def test_systemd_restarts_a_hung_daemon_and_leaves_its_scripts_running():
+    assert {"WatchdogSec=60", "Restart=always", "KillMode=process"} <= {*unit().splitlines()}
+
+
 def service(*arguments, **environment):
     parser = configparser.RawConfigParser()
     parser.optionxform = str

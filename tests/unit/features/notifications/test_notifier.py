@@ -74,7 +74,7 @@ async def test_a_sink_that_is_down_for_ten_minutes_loses_nothing(harness):
     tries = harness.sink.calls
     assert tries < 15, "a channel that is silent is left alone"
     harness.sink.fault = None
-    await harness.passes(130, step=5)
+    await harness.passes(120, step=5)
     assert [delivery_id for _, _, delivery_id in harness.sink.taken] == waiting
     assert not harness.state.deliveries
     first = next(iter(harness.state.delivered.values()))

@@ -8,7 +8,6 @@ from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, RunFiles
 from croncord.errors import Unreachable
-from croncord.node.agent.inputs import FETCH_SECONDS
 from croncord.node.agent.starter import (
     BURST_HEAD_START_SECONDS,
     HEAD_START_SECONDS,
@@ -345,7 +344,9 @@ async def test_a_run_waits_for_the_files_of_the_run_before_it(world, monkeypatch
 
 async def test_a_run_does_not_start_without_the_files_of_the_run_before_it(world):
     run = await after_a_run_with_files(world)
-    await world.pass_time(FETCH_SECONDS + 2)
+    await world.pass_time(29)
+    assert world.run(run).finished_at is None
+    await world.pass_time(3)
     row = world.run(run)
     assert (row.state, row.reason) == (RunState.FAILED, Reason.START_FAILED)
     assert row.detail.startswith("could not fetch the upstream artifacts from job: ")

@@ -81,6 +81,16 @@ def test_what_a_node_did_not_claim_before_it_came_under_pressure_is_moved():
     assert moved.attempt == run.attempt
 
 
+def test_a_claimed_run_stays_on_a_node_that_comes_under_pressure():
+    cluster = Cluster("n1", "n2", "n3")
+    cluster.trigger(cluster.add_job(schedule="@manual"))
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    cluster.pressed = {run.node: "short of memory"}
+    cluster.decide()
+    assert cluster.open_runs() == [run]
+
+
 def test_a_run_for_that_node_only_waits_there():
     cluster = Cluster("n1", "n2", "n3")
     job = cluster.add_job(schedule="@manual", target=Target(nodes=("n2",)))

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from croncord.node.peers.node_reports import NodeReports
+from croncord.scheduler.planner_input import PlannerTimeouts
 from tests.support.builders import vitals
 from tests.support.manual_clock import ManualClock
 
@@ -45,13 +46,13 @@ async def test_a_clock_is_called_slow_only_when_reports_say_so_for_some_time(rep
 
 async def test_a_node_without_a_report_since_the_election_or_for_a_while_is_quiet():
     clock = ManualClock(NOON)
-    book = NodeReports(clock)
+    book, after = NodeReports(clock), PlannerTimeouts().quiet_after_seconds
     book.record(told_at(clock.now()))
-    await clock.advance(1)
-    assert book.quiet(["n1", "n2"], since=0.0, after=2.5) == {"n2"}
-    assert book.quiet(["n1"], since=0.5, after=2.5) == {"n1"}
-    await clock.advance(2)
-    assert book.quiet(["n1"], since=0.0, after=2.5) == {"n1"}
+    await clock.advance(2.4)
+    assert book.quiet(["n1", "n2"], since=0.0, after=after) == {"n2"}
+    assert book.quiet(["n1"], since=0.5, after=after) == {"n1"}
+    await clock.advance(0.2)
+    assert book.quiet(["n1"], since=0.0, after=after) == {"n1"}
 
 
 async def test_how_long_a_node_has_lacked_what_others_had_applied():

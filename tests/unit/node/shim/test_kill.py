@@ -4,9 +4,11 @@ import asyncio
 import errno
 import fcntl
 import os
+import shlex
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import psutil
@@ -159,6 +161,26 @@ async def test_term_lets_a_script_clean_up_within_the_grace(bench, tmp_path):
     end = await bench.runner.wait(key)
     assert (end.outcome, end.exit_code, end.signal) == ("killed", 7, None)
     assert (tmp_path / "witness").read_text() == "cleaned\n"
+
+
+async def test_the_whole_tree_gets_term_and_is_killed_when_the_grace_is_over(bench):
+    stubborn = "trap 'echo term $0' TERM; echo ready $0; while :; do sleep 0.05; done"
+    key = await bench.launch(
+        f"set -- {shlex.quote(stubborn)}\n"
+        'sh -c "$1" child & (setsid sh -c "$1" orphan &); exec sh -c "$1" main'
+    )
+    names = (b"main", b"child", b"orphan")
+    for name in names:
+        await bench.logs.until_output(key, b"ready " + name)
+    await bench.runner.kill(key, grace_seconds=HANG_SECONDS)
+    for name in names:
+        await bench.logs.until_output(key, b"term " + name)
+    shortened_at = time.monotonic()
+    await bench.runner.kill(key, grace_seconds=1)
+    end = await bench.runner.wait(key)
+    assert time.monotonic() - shortened_at >= 1
+    assert (end.outcome, end.signal, end.survivors) == ("killed", signal.SIGKILL, ())
+    assert bench.processes_of(key) == []
 
 
 def test_the_second_search_spares_the_cleanup_but_not_a_child_that_the_first_missed():

@@ -123,6 +123,15 @@ async def test_other_work_keeps_the_failure_and_its_deadline(backend, other_work
     assert await owed(backend) == []
 
 
+async def test_another_item_does_not_close_a_failure(backend):
+    await backend.job("load", for_each={"items": ["a", "b"]}, rollout={"batch": 2})
+    await backend.start("load")
+    results = {"a": "failed", "b": "succeeded"}
+    for run in sorted(backend.running("load"), key=lambda it: it.item):
+        await backend.finish(run.id, results[run.item], node=run.node)
+    assert (await owed(backend), kinds(backend)) == (["item a"], ["failure"])
+
+
 async def test_a_given_date_is_closed_only_by_that_date(backend):
     await backend.job("load")
     await ran(backend, "failed", business_date=LAST_WEEK)

@@ -323,6 +323,8 @@ async def test_the_runs_of_a_deleted_job_are_found_by_its_name_and_by_its_id(bac
         VIEWER, RunsQuery(job="backup", limit=1, cursor=page.next_cursor)
     )
     assert [item.id for item in (*page.items, *rest.items)] == sorted(runs, reverse=True)
+    await backend.job()
+    assert (await backend.services.runs.list(VIEWER, RunsQuery(job="backup"))).items == []
 
 
 async def test_a_living_job_hides_the_runs_of_a_deleted_one_of_its_name(backend):

@@ -193,6 +193,15 @@ async def test_a_workflow_whose_join_cannot_start_is_incomplete(backend):
     assert (await backend.services.flows.get(ADMIN, run)).state == "failed"
 
 
+async def test_a_workflow_with_a_skipped_step_is_incomplete(backend):
+    await diamond(backend)
+    await backend.services.jobs.patch(ADMIN, "left", {"paused": True})
+    run = await backend.start("start")
+    await backend.end_all()
+    assert [it.state for it in backend.runs("left")] == ["skipped"]
+    assert await backend.outcome(run) == ("incomplete", "2 of 4 steps succeeded")
+
+
 async def test_a_workflow_whose_first_run_was_rejected_is_incomplete(backend):
     await diamond(backend)
     await backend.services.jobs.patch(ADMIN, "start", {"approver": "operator"})

@@ -60,6 +60,17 @@ def test_alerts_for_three_dropped_runs_and_again_after_a_success(trigger, state,
     assert job.id not in cluster.state.watches
 
 
+def test_missed_runs_share_an_alert_only_within_their_cause_and_minute():
+    cluster = AlertCluster()
+    job = cluster.add_job("load", "@manual")
+    for reasons in ((Reason.LATE, Reason.NO_TARGET, Reason.LATE), (Reason.LATE,)):
+        for reason in reasons:
+            cluster.record(job, "missed", reason, trigger=SCHEDULE)
+        cluster.wait(1)
+    counts = [(it.reason, 1 + it.more) for it in cluster.notifications("missed")]
+    assert counts == [("late", 2), ("no_target", 1), ("late", 1)]
+
+
 @pytest.mark.parametrize(("locks", "kinds"), [((), []), (("db",), ["missed"])])
 def test_scheduled_runs_that_are_replaced_while_they_wait_for_a_lock_send_one_alert(locks, kinds):
     cluster = AlertCluster()

@@ -23,7 +23,7 @@ async def lose_leader(api):
     async def barrier(**_options):
         raise NoLeader("no quorum")
 
-    api.backend.replica.barrier = barrier
+    api.backend.replica.barrier, api.backend.replica.own_term = barrier, lambda: 0
 
 
 @pytest.mark.parametrize(
@@ -41,11 +41,48 @@ async def test_edit_of_an_older_copy_does_not_replace_the_required_version(api, 
     assert answer.status == 412
 
 
+async def test_edit_on_a_lagging_node_keeps_the_latest_values_of_other_fields(api):
+    await api.backend.job()
+    replica, barrier = api.backend.replica, api.backend.replica.barrier
+
+    async def catch_up(**options):
+        replica.barrier = barrier
+        await api.ask("PATCH", JOB, json={"description": "newer"})
+        await barrier(**options)
+
+    replica.barrier, replica.own_term = catch_up, lambda: 0
+    assert (await api.ask("PATCH", JOB, json={"owner": "ada"})).status == 200
+    spec = replica.state.job_named("backup").spec
+    assert (spec.description, spec.owner) == ("newer", "ada")
+
+
+async def test_edit_that_races_with_another_does_not_undo_it(api):
+    await api.backend.job()
+    before_next_proposal(api, lambda: api.ask("PATCH", JOB, json={"description": "newer"}))
+    assert (await api.ask("PATCH", JOB, json={"owner": "ada"})).status == 412
+    assert api.backend.replica.state.job_named("backup").spec.description == "newer"
+
+
 @pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
 async def test_write_without_a_leader_is_not_judged_by_the_local_copy(api, method):
     await lose_leader(api)
     answer = await api.ask(method, JOB, headers={"If-Match": '"1"'}, json={"script": "true"})
     assert answer.status == 503
+
+
+@pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
+async def test_write_without_a_leader_has_no_effect(api, method):
+    await api.backend.job()
+    before = api.backend.replica.state.digest()
+    await lose_leader(api)
+    answer = await api.ask(method, JOB, json={"script": "date"})
+    assert (answer.status, api.backend.replica.state.digest()) == (503, before)
+
+
+async def test_post_that_is_judged_by_the_local_copy_is_marked_as_stale(api):
+    await lose_leader(api)
+    answer = await api.ask("POST", f"{JOB}/run")
+    assert (answer.status, "Croncord-Stale" in answer.headers) == (404, True)
 
 
 async def test_committed_write_succeeds_if_the_leader_is_lost_before_the_response(api):

@@ -59,6 +59,13 @@ async def test_a_change_to_an_older_version_gets_412(api, method, path, body):
     assert fresh.status < 300
 
 
+async def test_a_job_whose_schedule_never_matches_is_not_saved(api):
+    job = {"name": "never", "script": "true", "schedule": "0 0 30 2 *"}
+    status, problem = await api.problem("POST", JOBS, json=job)
+    assert (status, api.backend.replica.state.job_named("never")) == (422, None)
+    assert "30 February does not exist" in problem["detail"]
+
+
 async def test_if_match_star_changes_only_what_exists(api):
     star = {"If-Match": "*"}
     status, _ = await api.problem("PUT", f"{JOBS}/x", headers=star, json={"script": "a\n"})

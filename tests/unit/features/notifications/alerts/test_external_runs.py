@@ -79,6 +79,20 @@ async def test_each_limit_is_reported_once_across_leader_changes(harness):
     assert not harness.state.watches[JOB].unmet
 
 
+async def test_silence_sends_one_late_alert_and_only_a_success_ends_it(harness):
+    await external_job(harness, expect_within_seconds=60)
+    harness.join("n1", leads=True)
+    await harness.passes(55, step=5)
+    assert harness.sink.kinds() == []
+    await harness.passes(120, step=5)
+    await ping(harness, "start")
+    await harness.passes(10, step=5)
+    assert harness.sink.kinds() == ["late"]
+    await ping(harness, "success")
+    await harness.passes(10, step=5)
+    assert harness.sink.kinds() == ["late", "recovery"]
+
+
 async def test_a_repeated_check_changes_nothing(harness):
     await external_job(harness, notify=Notify(too_long_seconds=3), must_end_by="5s")
     await ping(harness, "start")

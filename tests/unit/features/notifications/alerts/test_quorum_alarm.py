@@ -34,6 +34,8 @@ async def test_a_quorum_loss_and_its_end_are_each_notified_once(harness, tmp_pat
         seat.has_quorum = False
         await harness.passes(19)
         assert sink.kinds() == []
+        await harness.passes(3)
+        assert sink.kinds() == ["no_quorum"]
         await harness.passes(300, step=5)
         assert sink.kinds() == ["no_quorum"]
         seat.has_quorum = True

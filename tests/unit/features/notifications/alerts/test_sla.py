@@ -37,6 +37,19 @@ def test_a_deadline_is_notified_when_it_is_at_risk_and_once_when_it_is_missed(mu
     assert cluster.timeline() == told
 
 
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_each_new_leader_repeats_neither_alert_of_a_running_or_queued_run(is_queued):
+    cluster, job = with_history("20m")
+    if is_queued:
+        cluster.trigger(job)
+    else:
+        cluster.start(job)
+    for _ in range(30):
+        cluster.wait(1)
+        cluster.restart()
+    assert cluster.timeline() == [(31, "too_long"), (50, "too_long")]
+
+
 def test_a_run_may_pass_its_deadline_and_take_too_long_at_one_look():
     cluster = AlertCluster()
     notify = Notify(too_long_seconds=600)
