@@ -9,8 +9,11 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Misfire, Retention, Retries, Target
 from croncord.domain.notifications.model import Channel, Notify
+from croncord.features.notifications.problems.findings import Findings
+from croncord.features.notifications.problems.reporter import ProblemReporter
 from croncord.node.autonomous import journal
 from croncord.service.jobs.views import job_state
+from croncord.service.problems.listing import ProblemList
 from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.delegations.owners import ReclaimJob
@@ -339,27 +342,49 @@ async def test_reported_runs_are_not_taken_for_unrecorded_ones(s):
     assert (s.owners, s.w1.machine.unrecorded) == (["w2"], [])
 
 
+async def alert_on(s, *events):
+    channel = Channel(
+        name="ops", kind="webhook", shown="ops", updated_at=s.world.instant(), updated_by="admin"
+    )
+    await s.do(PutChannel, channel=channel)
+    await s.save(notify=Notify(channels=("ops",), on=events))
+
+
+def alerts(s):
+    return [it.notice.kind for it in s.state.deliveries.values()]
+
+
 async def restore(s, *, catch_up):
+    await alert_on(s, "lost")
     await s.at(19.5)
     backup = s.world.backup()
     s.n1.kill()
     await s.at(75)
     s.world.restore(backup, catch_up=catch_up)
+    findings = Findings(ProblemList(), s.n1.run_history.get)
+    reporter = ProblemReporter(name="n1", replica=s.n1.member, clock=s.n1.clock, findings=findings)
+    s.n1.life.spawn(reporter.run())
     await s.at(93)
     assert (s.starts(), s.owners) == (tens(10, 90), ["w1"])
-    await s.w1.join()
-    await s.at(115)
-    assert (s.results(*tens(20, 90)), s.results(100, 110)) == (LOST, RAN)
+    assert (s.w1.is_up, s.w2.is_up) == (True, False), "only autonomous jobs keep a worker running"
 
 
 @case()
 async def test_restore_keeps_the_delegation_until_the_node_joins(s):
     await restore(s, catch_up=False)
+    assert (s.results(*tens(20, 70)), alerts(s)) == (LOST, ["lost"])
+    await s.w1.join_again()
+    await s.at(115)
+    assert (s.results(*tens(10, 110)), len(s.state.failures)) == (RAN, 0)
 
 
 @case()
 async def test_restore_catches_up_no_delegated_time(s):
     await restore(s, catch_up=True)
+    await s.w1.join()  # with an empty disk, so nobody knows those results
+    await s.at(115)
+    assert (s.results(*tens(20, 90)), s.results(100, 110)) == (LOST, RAN)
+    assert alerts(s)[:1] == ["lost"]
 
 
 # Backlogs
@@ -367,16 +392,12 @@ async def test_restore_catches_up_no_delegated_time(s):
 
 @case(script="play 1 100 0", schedule=every(60))
 async def test_backlog_alerts_once_and_retries_only_its_newest_run(s):
-    channel = Channel(
-        name="ops", kind="webhook", shown="ops", updated_at=s.world.instant(), updated_by="admin"
-    )
-    await s.do(PutChannel, channel=channel)
-    notify = Notify(channels=("ops",), on=("failure", "lost", "missed", "recovery"))
-    await s.save(notify=notify, retries=Retries(count=1, delay_seconds=1), pause_after_failures=3)
+    await alert_on(s, "failure", "lost", "missed", "recovery")
+    await s.save(retries=Retries(count=1, delay_seconds=1), pause_after_failures=3)
     await s.at(20)
     s.w1.cut_off()
     await s.at(305)
-    assert [it.notice.kind for it in s.state.deliveries.values()] == ["lost"]
+    assert alerts(s) == ["lost"]
     s.w1.reconnect()
     await s.at(355)
     await s.do(RaiseAlarms, term=s.state.term, reported=((JOB, None),))  # as the notifier does

@@ -150,6 +150,32 @@ def test_removed_host_repeats_no_time_and_reports_all(joins_at, seconds, overlap
     assert run_case(play, overlap=overlap, misfire=misfire) == []
 
 
+@case()
+async def test_removed_worker_exits_when_it_reconnects_and_reports_after_its_join(s):
+    await remove_while_cut_off(s)
+    await s.at(55)
+    s.w1.reconnect()
+    await s.until(lambda: not s.w1.is_up)
+    s.w1.reboot()
+    await s.at(85)
+    assert (s.w1.is_up, s.starts()) == (False, tens(10, 50))
+    await s.w1.join_again()
+    await s.at(105)
+    assert s.results(*tens(10, 50), 90, 100) == RAN
+
+
+@case(schedule=every(120), script="play 40 100 0")
+async def test_worker_that_is_removed_during_a_run_reports_its_result_after_its_join(s):
+    await s.at(125)
+    await s.do(RemoveNode, name="w1", force=True)
+    await s.until(lambda: not s.w1.is_up)
+    assert not s.w1.machine.store.values
+    await s.at(140)
+    await s.w1.join_again()
+    await s.at(170)
+    assert s.results(120) == FAILED
+
+
 @case(schedule=every(120), script=FAILING, misfire=Misfire(policy="skip"))
 async def test_failures_of_a_removed_host_replace_the_leaders_records(s):
     await remove_while_cut_off(s)
