@@ -398,10 +398,10 @@ class Targets(Watch):
 
     def _asked_for(self, command: TriggerRun, outcome, rows: list[Run]) -> Found:
         mine = [run for run in rows if run.job_id == command.job_id and run.trigger == "manual"]
-        # A repeated idempotency key starts nothing (reference/api.md).
-        if not mine:
-            return
         key = (command.job_id, command.idempotency_key)
+        # A repeated idempotency key starts nothing (reference/api.md).
+        if not mine and key in self._keys:
+            return
         if key in self._keys:
             yield "double", f"asked for with one key: {[told(run) for run in mine]}"
         self._keys.add(key)

@@ -21,7 +21,7 @@ from croncord.state.cluster.nodes import DrainNode
 from croncord.state.cluster.settings import PauseCluster
 from tests.simulation.cluster.faults import OUTAGES_SECONDS, Faults
 from tests.simulation.cluster.loop import simulate
-from tests.simulation.cluster.verifiers import verify
+from tests.simulation.cluster.verifiers import RECOVERY_SECONDS, verify
 from tests.simulation.cluster.workload import ACTIONS, SimulatedUsers
 from tests.simulation.cluster.world import Habits, Violation, World
 
@@ -43,8 +43,6 @@ ALL_FAULTS = frozenset(
 )
 JUMPS = frozenset({"jump", "ahead", "stray"})
 """Clocks that are far off for a while."""
-RECOVERY_SECONDS = 30.0
-"""After everything is healed, ticks from then on must be met."""
 WATCH_SECONDS = 75.0
 
 

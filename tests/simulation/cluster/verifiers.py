@@ -11,14 +11,14 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from itertools import pairwise
 
-from croncord.domain.model import JobSpec
+from croncord.domain.model import JobSpec, SetBack
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from tests.simulation.cluster.clocks import CLOCKS
-from tests.simulation.cluster.commit_log import Verdict
+from tests.simulation.cluster.commit_log import Timing, Verdict
 from tests.simulation.cluster.descriptions import EPOCH, seconds, told
 from tests.simulation.cluster.invariants import is_named, is_tick
 from tests.simulation.cluster.machine import Witness
@@ -51,11 +51,12 @@ LATE_AFTER_SECONDS = 30.0
 QUIET_SECONDS = 15.0
 """What was due so shortly before the end need not be settled."""
 PROMPT_SECONDS = 3.0
+RECOVERY_SECONDS = 30.0
+"""After everything is healed, ticks from then on must be met."""
 _NEVER_RAN = frozenset({RunState.SKIPPED, RunState.MISSED})
 _BY_RULE = frozenset(
     {
         Reason.OVERLAP,
-        Reason.CLUSTER_DELAY,
         Reason.QUEUE_FULL,
         Reason.REPLACED,
         Reason.CALENDAR,
@@ -121,6 +122,8 @@ def every_tick_has_one_row(scenario) -> Found:
             # It passed before the step back, and needs a row only if it was due then, which
             # the timing of that moment checks (reference/schedule-details.md).
             had |= tick in skipped_again
+            # Only a clock that was ahead reached it. It is judged when it really comes.
+            had |= any(it.at < tick for it in _later_set_backs(scenario, timing))
             # A time that ran before the clock was set back is done (reference/guarantees.md).
             if tick <= due_until and not had and not (back and tick in back.done):
                 yield "unexplained", f"{timing.job_id} {timing.spec.schedule} has no row for {tick}"
@@ -135,6 +138,13 @@ def every_tick_has_one_row(scenario) -> Found:
                 yield "unexplained", f"{job_id} at {tick}: {len(same)} rows, not one for each node"
             if time < 0:
                 yield "identity", f"{same[0].id} is not the name of its tick"
+
+
+def _later_set_backs(scenario, timing: Timing) -> Iterator[SetBack]:
+    for later in scenario.world.account.timings:
+        is_later = later.job_id == timing.job_id and later.since > timing.since
+        if is_later and later.set_back not in (None, timing.set_back):
+            yield later.set_back
 
 
 def every_process_belongs_to_a_row(scenario) -> Found:
@@ -368,13 +378,14 @@ def runs_do_not_overlap(scenario) -> Found:
             if run is not None:
                 spec = account.definition_of_attempt(run, later.key.attempt)
                 for earlier in alive:
-                    if spec.overlap != "allow" and _shares_lane(account, spec, earlier, run):
+                    if spec.overlap != "allow" and _shares_lane(scenario, spec, earlier, later):
                         yield "overlap", f"{spec.overlap}: {told(earlier)} and {told(later)}"
             alive.append(later)
 
 
-def _shares_lane(account, spec, earlier: Witness, run: Run) -> bool:
-    other = account.seen.get(earlier.key.run_id)
+def _shares_lane(scenario, spec, earlier: Witness, later: Witness) -> bool:
+    account = scenario.world.account
+    run, other = account.seen[later.key.run_id], account.seen.get(earlier.key.run_id)
     if other is None or other.id == run.id:
         return False
     other_spec = account.definition_of_attempt(other, earlier.key.attempt)
@@ -389,8 +400,10 @@ def _shares_lane(account, spec, earlier: Witness, run: Run) -> bool:
     # The policy does not apply to backfills (reference/gates.md).
     if Trigger.BACKFILL in (run.trigger, other.trigger):
         return False
-    # The script of a lost run can overlap with a newer run (jobs/concurrency.md).
-    return not was_lost(account, other)
+    # The script of a lost run can overlap with a newer run until its node is back, or while it
+    # is being killed (jobs/concurrency.md).
+    is_back = later.began > scenario.healed_at + RECOVERY_SECONDS and other.kill is None
+    return is_back or not was_lost(account, other)
 
 
 def what_is_stopped_stays_stopped(scenario) -> Found:
@@ -494,8 +507,6 @@ def scheduling_is_back(scenario) -> Found:
         yield "no-recovery", "nobody leads"
     rows = scheduled_rows(scenario)
     processes = by_run(scenario)
-    from tests.simulation.cluster.scenario import RECOVERY_SECONDS  # noqa: PLC0415
-
     for (_job, tick), runs in rows.items():
         due = seconds(tick)
         since = scenario.healed_at + RECOVERY_SECONDS
@@ -518,8 +529,10 @@ def _was_over(scenario, run: Run, since: float) -> bool:
 def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     account = scenario.world.account
     spec = account.definition_of(run)
+    if run.reason is Reason.CLUSTER_DELAY:
+        return "" if _was_running_near(scenario, run) else "skipped while no script ran"
     if run.state is RunState.SKIPPED:
-        # The job's settings cause these; a full queue can be a delay (reference/run-details.md).
+        # The job's settings cause these (reference/run-details.md).
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
         # A run that waits too long for a full node is missed (jobs/concurrency.md).
@@ -535,8 +548,9 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     if (
         (may_queue and run.assigned_at != run.decided_at)
         or _has_no_node(scenario, run)
-        # A failed start, a hold and a kill are shown as such (reference/states.md).
-        or run.reason is Reason.START_FAILED
+        # A claimed run fails if the clock is then set back far (reference/guarantees.md).
+        or (run.reason is Reason.START_FAILED and jumped(scenario))
+        # A hold and a kill are shown as such (reference/states.md).
         or _was_stopped_by_calendar(scenario, run)
         or run.kill is not None
     ):
@@ -546,6 +560,16 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     late = witnesses[0].began - seconds(run.due_at if run.attempt == 1 else run.nominal_time)
     allowed = PROMPT_SECONDS + (spec.jitter_seconds if run.attempt > 1 else 0)
     return f"{late:.1f} s late" if late > allowed else ""
+
+
+def _was_running_near(scenario, run: Run) -> bool:
+    """Whether its job was busy. Runs that a fault has delayed can follow each other for minutes."""
+    due = seconds(run.nominal_time)
+    return any(
+        it.began - PROMPT_SECONDS < due < (it.ended or scenario.ends_at) + PROMPT_SECONDS
+        for it in scenario.world.witnesses
+        if it.job_id == run.job_id and run.target in ("", it.node)
+    )
 
 
 def _was_stopped_by_calendar(scenario, run: Run) -> bool:
