@@ -38,6 +38,8 @@ class Draw:
     def __init__(self, rng, names, channels, members):
         self.rng, self.one = rng, lambda *options: rng.choice(options)
         self.names, self.channels, self.members = names, channels, members
+        self.now = 0.0
+        """When the action that is being drawn begins."""
 
     def job(self):
         return self.one(*self.names)
@@ -51,8 +53,10 @@ class Draw:
     def some_channels(self):
         return sorted(self.rng.sample(self.channels, self.rng.randint(1, len(self.channels))))
 
-    def duration(self):
-        return round(self.one(*_DURATIONS) * self.rng.uniform(0.8, 1.2), 1)
+    def duration(self, after=0):
+        """A third of them end soon after the next night's runs."""
+        until_night = (3 * HOUR - self.now - after) % DAY + self.one(1, 4 * MINUTE, 40 * MINUTE)
+        return round(self.one(until_night, *self.rng.sample(_DURATIONS, 2)) + self.rng.random(), 1)
 
     def moment(self):
         return self.one(*_MOMENTS)
@@ -177,7 +181,8 @@ def _change_channel(d):
 
 def _remove_worker(d):
     """Users remove a node because they cannot reach it, and sometimes one that they can."""
-    name, waited, absent = d.worker(), d.duration(), d.duration()
+    name, waited = d.worker(), d.duration()
+    absent = d.duration(waited)
     fault = step(d.one("cut", "cut", "power_cut"), host=name, seconds=waited + absent)
     return [
         *d.one([fault], [fault], []),
@@ -188,13 +193,13 @@ def _remove_worker(d):
 
 def _restore(d):
     lost_at = d.duration()
-    restored_at = lost_at + d.duration()
+    restored_at = lost_at + d.duration(lost_at)
     options = {"on_same_hosts": d.one(True, False), "catch_up": d.one(True, False, False)}
     return [
         step("back_up"),
         step("lose_members", after=lost_at, seconds=restored_at - lost_at + 1),
         step("restore", after=restored_at, **options),
-        *(step("join", after=restored_at + 5 + d.duration(), host=it) for it in jobs.WORKERS),
+        *(step("join", after=restored_at + 5 + d.duration(restored_at), host=it) for it in jobs.WORKERS),
     ]
 
 
@@ -275,7 +280,7 @@ USERS = {
 HOSTS = {
     "break a script": (10, _break_script),
     "slow a script": (1, lambda d: [step("set_seconds", job=d.job(), seconds=d.one(0.2, 4, 8))]),
-    "remove a worker": (2, _remove_worker),
+    "remove a worker": (3, _remove_worker),
     "restore": (2, _restore),
     "replace a worker": (1, lambda d: [step("join", host=d.worker(), is_new_disk=d.one(True, False))]),
     "forge": (1, lambda d: [step("forge", host=d.worker(), job=d.job())]),

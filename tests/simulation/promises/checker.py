@@ -101,21 +101,31 @@ def _may_repeat(history, first, second):
     gap = history.gap_at(first.began)
     if gap and gap.catches_up and second.began > gap.at and not second.is_autonomous:
         return True
+    # Exception: a user has resumed a job whose line is cron's again, which alerts at once.
+    setups = history.setups_in(first.time - _MARGIN, second.began)
+    if any(it.name == first.job and it.is_released for s in setups for it in s.jobs.values()):
+        return not (first.job_id and second.job_id) and _was_resumed(history, first)
     # Exception: a user has taken the job from a host that kept running, against a warning.
     return first.node != second.node and any(map(_was_abandoned, (history,) * 2, (first, second)))
 
 
+def _was_resumed(history, start):
+    return any(job == start.job and at < start.began + _MARGIN for job, at in history.resumptions)
+
+
 def _was_abandoned(history, start):
-    """Whether a user has told the cluster not to wait for the host that started it by itself."""
+    """Whether a user has taken the job from the host that started it by itself."""
     if not start.is_autonomous:
         return False
-    is_taken = any(subject in (start.node, start.job) for subject, _ in history.takeovers)
-    return is_taken or any(_is_newer_than_backup(history, start, it) for it in history.restores)
-
-
-def _is_newer_than_backup(history, start, restore):
-    job = history.setups_in(restore.backup_at, restore.backup_at)[0].jobs.get(start.job_id)
-    return start.began > restore.backup_at and (job is None or start.node not in job.owners)
+    if any(job == start.job for job, _ in history.reclaims):
+        return True
+    departures = [at for node, at in history.removals if node == start.node]
+    departures += [it.backup_at for it in history.restores]
+    for at in departures:
+        jobs = (it.jobs.get(start.job_id) for it in history.setups_in(at - _MARGIN, math.inf))
+        if len({it and it.placement for it in jobs}) > 1:
+            return True
+    return False
 
 
 def _untrue(history, records):
@@ -138,12 +148,16 @@ def _untrue(history, records):
 
 def _may_be_unknown(history, script, record):
     # Exception: a restore goes back to its backup, and the hosts join again without their runs.
-    if not script.is_autonomous and (history.gap_at(script.began) or history.gap_at(script.ended)):
-        return record is None or record.reason == "restored"
-    if _was_abandoned(history, script):
+    gap = history.gap_at(script.began) or history.gap_at(script.ended)
+    if gap and not script.is_autonomous:
+        return gap.catches_up or record is None or record.reason == "restored"
+    # Exception: it has run on a removed host, which has not come back with its disk.
+    is_removed = any(node == script.node and at < script.ended for node, at in history.removals)
+    is_wiped = any(node == script.node and at > script.began for node, at in history.wipes)
+    if _was_abandoned(history, script) or (is_removed and is_wiped):
         return True
     # Exception: the only evidence was destroyed. The record must say that it is unknown.
-    losses = [*history.power_cuts, *history.wipes, *history.takeovers]
+    losses = [*history.power_cuts, *history.wipes, *history.removals]
     losses += [(script.node, it.at) for it in history.restores]
     is_lost = any(node == script.node and at >= script.began for node, at in losses)
     return is_lost and record is not None and record.state == "lost"
@@ -237,7 +251,8 @@ def _has_failed(history, start, look, now):
     record, setup = history.records.get(start.run_id), history.setup
     if record:
         # Exception: a user has killed it, or it is from after the backup.
-        return record.state != "killed" and record.reason != "restored"
+        is_forgotten = history.gap_at(start.ended) and record.state in ("missed", "skipped")
+        return record.state != "killed" and not is_forgotten
     # Exception: its host cannot report it yet, or a pause holds its retry.
     is_held = max(setup.paused_until, setup.jobs[start.job_id].paused_until) > now
     is_reportable = not start.node or (start.node in look.in_contact and not is_held)
@@ -268,7 +283,7 @@ def _owed_work(history, look, now):
 
 def _is_given_up(history, setback, now):
     if setback.node and any(
-        node == setback.node and at > setback.at for node, at in history.takeovers
+        node == setback.node and at > setback.at for node, at in history.removals
     ):
         return True
     for it in history.acknowledgments:
@@ -396,5 +411,5 @@ def _workers_beyond_rights(history):
         if it.node == "w2" and it.job[0] != "a":
             yield Violation(RIGHTS, "a worker runs", _told(it))
     for by, kind, _ in history.commands:
-        if by in ("node:w1", "node:w2", "") and kind in ("PauseJob", "DrainNode"):
+        if by in ("node:w1", "node:w2", "") and kind in ("PauseJob", "PauseCluster"):
             yield Violation(RIGHTS, "a worker causes", f"{by}: {kind}")

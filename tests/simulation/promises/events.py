@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError
-from croncord.state.cluster.nodes import DrainNode
+from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.results import FinishRuns, RunResult
 from tests.simulation.promises import jobs
@@ -144,9 +144,9 @@ class Events:
             return
         state, at = world.account.state, world.instant()
         commands = [PauseJob(at=at, job_id=world.job_ids.get(job, job), paused=True)]
-        commands.append(DrainNode(at=at, name="n1", draining=True))
+        commands.append(PauseCluster(at=at, paused=True))
         for run in (*state.open_runs.values(), *state.lost.values()):
-            if run.node != host:
+            if run.state is not RunState.PENDING and run.node != host:
                 result = RunResult(
                     run_id=run.id, attempt=run.attempt, state=RunState.SUCCEEDED, finished_at=at
                 )

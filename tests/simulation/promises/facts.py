@@ -53,9 +53,12 @@ class Job:
     expected_within: int | None
     is_heartbeat: bool
     is_every_node: bool
+    placement: object
+    """Where it runs, and who starts it."""
     upstream: str
     is_moving: bool
     """It is being adopted or released, so cron can own its times."""
+    is_released: bool
     owners: frozenset[str]
     """The nodes that have confirmed that they start it themselves."""
 
@@ -165,13 +168,15 @@ class History:
         self.commands: list[tuple[str, str, str]] = []
         """The actor and the kind of each committed command, and the text of an account's."""
         self.acknowledgments: list[Acknowledgment] = []
+        self.resumptions: list[tuple[str, float]] = []
+        """Each request that may have resumed a job."""
         self.restores: list[Restore] = []
         self.disturbances: dict[str, list[list[float]]] = defaultdict(list)
         """By host, when its daemon was stopped, or had a full disk or a wrong clock."""
         self.power_cuts: list[tuple[str, float]] = []
         self.wipes: list[tuple[str, float]] = []
-        self.takeovers: list[tuple[str, float]] = []
-        """Each node that a user has removed, and each job that a user has reclaimed."""
+        self.removals: list[tuple[str, float]] = []
+        self.reclaims: list[tuple[str, float]] = []
 
     @property
     def setup(self) -> Setup:

@@ -61,8 +61,10 @@ def _job_of(world, job):
         expected_within=spec.expect_within_seconds,
         is_heartbeat=spec.heartbeat,
         is_every_node=spec.target.every_node,
+        placement=(spec.target.nodes, spec.target.every_node, spec.autonomous),
         upstream=spec.after[0].job if spec.after else "",
         is_moving=bool(adoption and (adoption.is_moving or adoption.is_stopped)),
+        is_released=bool(adoption and adoption.phase == "released"),
         owners=frozenset(
             it.node for it in state.delegations.of_job(job.id).values() if it.is_confirmed
         ),
@@ -113,9 +115,9 @@ def record_of(world, run):
 
 async def look(world, history):
     """Return what an admin sees; None without a quorum."""
-    leader = world.leader()
-    if leader is None or 2 * len(leader.member.answering()) <= len(world.nodes):
+    if not world.has_quorum():
         return None
+    leader = world.leader()
     page, failures = await world.get("/problems"), []
     if page is None:
         return None

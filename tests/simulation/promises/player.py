@@ -7,6 +7,8 @@ import json
 import math
 from collections import Counter
 
+from croncord.domain.runs.lifecycle import RunState
+from croncord.state.notifications.node_alerts import unreported_nodes
 from tests.simulation.promises import jobs, observer
 from tests.simulation.promises.checker import Checker
 from tests.simulation.promises.events import Events
@@ -19,9 +21,10 @@ _HOP_SECONDS = 1.1
 """After a skip, each of the product's loops has its turn within a second."""
 _QUIET_SECONDS = 0.6
 _AROUND_SCHEDULED_SECONDS = (3.0, 1.5)
-_FAULT_SECONDS = 66
-"""Nodes wait a minute for each other, and do not count skipped time."""
+_FAULT_SECONDS = 12
+"""Until the nodes have noticed it."""
 _REPAIR_SECONDS = 8
+_RESTLESS_SECONDS = 600
 _SHORTEST_SKIP_SECONDS = 70
 _LONGEST_SKIP_SECONDS = 11 * HOUR
 
@@ -146,23 +149,33 @@ class Player:
         self._busy_until = max(self._busy_until, self.world.time + seconds)
 
     async def _pass_until(self, time):
-        world = self.world
+        world, looked_at = self.world, self.world.time
         while world.time < time:
             if (seconds := self._busy_seconds()) > 0:
+                assert world.time < looked_at + _RESTLESS_SECONDS, "the cluster does not come to rest"
                 await asyncio.sleep(max(0.001, min(seconds, time - world.time)))
                 continue
             await self._look()
             if self._busy_seconds() <= 0:
                 await world.calendar.skip_to(min(time, self._next_stop()))
                 self._stay_awake(_HOP_SECONDS)
+                looked_at = world.time
 
     def _busy_seconds(self):
         world, (before, after) = self.world, _AROUND_SCHEDULED_SECONDS
-        if any(it.ended is None for it in world.witnesses[-30:]):
+        if any(it.ended is None for it in world.witnesses[-30:]) or self._waits_for_node():
             self._stay_awake(_QUIET_SECONDS)
         for time in times_of(self._schedules, world.time - after, world.time + before + 0.01):
             self._stay_awake(time + after - world.time)
         return self._busy_until - world.time
+
+    def _waits_for_node(self):
+        """The cluster gives an absent node a minute, in which skipped time does not count."""
+        state = self.world.account.state
+        if not self.world.has_quorum():
+            return False
+        running = (it for it in state.open_runs.values() if it.state is RunState.RUNNING)
+        return bool(unreported_nodes(state)) or any(it.node in state.nodes for it in running)
 
     def _next_stop(self):
         """Return the next time at which the product or the checker has something to do."""
@@ -173,7 +186,7 @@ class Player:
         )
         if (deadline := self._checker.deadline()) < math.inf:
             stops.append(min(deadline, now + max(_SHORTEST_SKIP_SECONDS, (deadline - now) / 3)))
-        if world.leader() is None:
+        if not world.has_quorum():
             return min(stops)
         setup = self.history.setup
         for run in world.account.state.open_runs.values():

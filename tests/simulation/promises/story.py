@@ -69,8 +69,8 @@ def _events(draw, days):
     rng, table = draw.rng, actions.USERS | actions.HOSTS
     names = sorted({"break a script", *rng.sample(sorted(table), rng.randint(6, len(table) // 2))})
     weights, at = [table[it][0] for it in names], MINUTE
-    for name in rng.choices(names, weights, k=rng.randint(10, 28)):
-        at = _next_time(rng, at, days)
+    for name in rng.choices(names, weights, k=rng.randint(12, 32)):
+        at = draw.now = _next_time(rng, at, days)
         is_limited = name in actions.USERS and rng.random() < (0.9 if name == "read" else 0.25)
         account = rng.choice(["team", *actions.ACCOUNTS]) if is_limited else "admin"
         for index, it in enumerate(table[name][1](draw)):

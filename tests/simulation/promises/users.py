@@ -69,6 +69,8 @@ class Users:
                 ping = Start(given["job"], job_id, "", 1, "", "", None, began, now, result)
                 history.elsewhere.append(ping)
         elif step.action.startswith("DELETE /nodes"):
-            history.takeovers.append((given["name"], now))
+            history.removals.append((given["name"], now))
+        elif "job" in given and step.action.endswith(("/resume", "/pause", "/restore", "{job}")):
+            history.resumptions.append((given["job"], now))
         elif step.action.endswith("/reclaim"):
-            history.takeovers.append((given["job"], now))
+            history.reclaims.append((given["job"], now))

@@ -108,6 +108,10 @@ class MixedWorld(World):
     def seconds(self, instant):
         return math.inf if instant is None else (instant - self.epoch).total_seconds()
 
+    def has_quorum(self):
+        leader = self.leader()
+        return leader is not None and 2 * len(leader.member.answering()) > len(self.nodes)
+
     def began(self, witness):
         self.witnesses.append(witness)
 
