@@ -20,14 +20,19 @@ CHANNELS_MAX = 200
 
 
 def _destination(channel: Channel) -> tuple[object, ...]:
-    return (
-        channel.kind,
-        channel.sealed,
-        channel.to,
-        channel.command,
-        channel.chat,
-        style_of(channel),
-    )
+    return channel.kind, channel.sealed, channel.to, channel.command, channel.chat
+
+
+def _forget_announcements(state: ClusterState, channel: str) -> None:
+    """Let the leader announce the open problems again, as after a mute. Their ends stay owed."""
+    rows, incidents = REPORTED.of(state), INCIDENTS.of(state)
+    for key, row in [*rows.items()]:
+        is_heard = row.heard in ("open", "unstable") and row.delivery not in state.deliveries
+        if is_heard and key.startswith(f"{channel}/"):
+            rows[key] = msgspec.structs.replace(row, heard="open", is_quiet=True)
+    # The leader would take the events that the old destination has received as announcements.
+    for key in [it for it in incidents if it.startswith(f"{channel}/")]:
+        del incidents[key]
 
 
 def _hand_over_to_events(state: ClusterState, channel: str) -> None:
@@ -52,13 +57,19 @@ class PutChannel(Command[Channel], frozen=True, kw_only=True, tag="PutChannel"):
                 f"the limit of {CHANNELS_MAX} channels is reached; delete one first",
                 before=f"there are {CHANNELS_MAX} channels already",
             )
-        old = state.channels.get(name)
-        if old is not None and _destination(old) != _destination(self.channel):
-            forget_alerted(state, name)
-        if state.has(Rule.DERIVED_ALERTS) and style_of(self.channel) == "events":
-            _hand_over_to_events(state, name)
+        if name in state.channels and state.has(Rule.DERIVED_ALERTS):
+            self._follow_edit(state, state.channels[name])
         state.channels[name] = self.channel
         return Outcome(self.channel)
+
+    def _follow_edit(self, state: ClusterState, old: Channel) -> None:
+        has_moved = _destination(old) != _destination(self.channel)
+        if has_moved or style_of(old) != style_of(self.channel):
+            forget_alerted(state, old.name)
+        if style_of(self.channel) == "events":
+            _hand_over_to_events(state, old.name)
+        elif has_moved:
+            _forget_announcements(state, old.name)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText(

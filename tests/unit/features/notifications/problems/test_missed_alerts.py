@@ -399,3 +399,32 @@ async def test_an_upgrade_repeats_no_alert_that_the_history_has_lost(cluster):
     upgrade(cluster)
     await cluster.passes(60, step=10)
     assert cluster.events("pager") == []
+
+
+@pytest.mark.parametrize("old_kind", ["slack", "pagerduty"])
+async def test_another_destination_of_a_chat_gets_the_open_problems_and_their_ends(
+    cluster, old_kind
+):
+    cluster.channel("chat", old_kind)
+    job = cluster.job()
+    cluster.fails(job)
+    await cluster.passes(5)
+    cluster.received.clear()
+    for _ in range(2):
+        cluster.channel("chat", "slack", sealed=b"another URL")
+        await cluster.passes(5)
+        assert cluster.events("chat") == ["failure"]
+    cluster.channel("chat", "slack", sealed=b"a third URL")
+    cluster.succeeds(job)
+    await cluster.passes(30)
+    assert cluster.events("chat") == ["failure", "recovery"]
+
+
+async def test_a_repaired_chat_gets_its_queued_message_only_once(cluster):
+    cluster.rejecting = {"chat"}
+    cluster.fails(cluster.job())
+    await cluster.passes(5)
+    cluster.rejecting = set()
+    cluster.channel("chat", "slack", sealed=b"the right URL")
+    await cluster.passes(30)
+    assert cluster.events("chat") == ["failure"]
