@@ -32,6 +32,14 @@ def awaited_node(state: ClusterState, name: str) -> RemovedNode | None:
     return record if _is_awaited(state, record) else None
 
 
+def is_returning(state: ClusterState, name: str) -> bool:
+    """Whether a node is awaited, or has been admitted but has not started yet."""
+    node = state.nodes.get(name)
+    if node is None:
+        return awaited_node(state, name) is not None
+    return node.joining and state.has(Rule.AWAITED_NODES)
+
+
 def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
     if record.by not in _NOT_BY_A_USER or record.name in state.nodes:
         return False

@@ -84,7 +84,7 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
                 state.workers.pop(node.name, None)
         state.nodes[node.name] = node
         unassign_refused(state, state.runs_of_node(node.name))
-        if old is not None and old.labels != node.labels:
+        if _may_have_left_targets(state, old, node):
             close_for_former_nodes(state, state.failures.of_node(node.name))
         rows: list[Run] = []
         if old is None or old.joining:
@@ -125,6 +125,12 @@ def _host_event_jobs(state: ClusterState) -> list[Job]:
 def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
     wanted = [job for job in _host_event_jobs(state) if job.spec.target.on_join]
     return _run_once(state, node, command, "join", wanted)
+
+
+def _may_have_left_targets(state: ClusterState, old: Node | None, node: Node) -> bool:
+    if (old is None or old.joining) and state.has(Rule.AWAITED_NODES):
+        return True  # it may have had other labels before a restore
+    return old is not None and old.labels != node.labels
 
 
 def _has_rebooted(old: Node, node: Node) -> bool:

@@ -28,6 +28,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
 from croncord.domain.runs.record import Run, slots_overlap
 from croncord.domain.runs.status import status
+from croncord.state.cluster.awaited import is_returning
 from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
 from croncord.state.failures.giving_up import GIVEN_UP, is_given_up, with_routine_noted
@@ -497,7 +498,11 @@ def _is_for_former_node(state: ClusterState, failure: OpenFailure) -> bool:
     name, target = failure.work.node, state.jobs[failure.job_id].spec.target
     if not name:
         return False
-    return not (overlap_scope(target, name) and is_in_target(target, state.nodes, name))
+    if not overlap_scope(target, name):
+        return True
+    if is_returning(state, name):  # its labels are unknown until it has started
+        return bool(target.nodes) and name not in target.nodes
+    return not is_in_target(target, state.nodes, name)
 
 
 def start_from_results(state: ClusterState, at: datetime) -> None:

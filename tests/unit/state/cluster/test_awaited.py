@@ -3,16 +3,19 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import Target
+from croncord.domain.runs.lifecycle import Reason
 from croncord.service.cluster.job_checks import jobs_without_node
 from croncord.state.cluster.awaited import BY_RESTORE, awaited_nodes
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.notifications.cluster_problems import CHECKED_SINCE
 from croncord.state.restoring import RestoreParameters, Restoring
 from tests.support.builders import Cluster, node
-from tests.support.state.restores import Disk, join
+from tests.support.state.problem_cluster import ProblemCluster
+from tests.support.state.restores import LABELS, Disk, back_up, join, restore
 
 
 @pytest.fixture
@@ -86,3 +89,22 @@ def test_nothing_is_awaited_while_an_older_release_may_be_a_member(cluster):
 def test_a_restore_long_before_the_upgrade_leaves_only_nodes_that_have_jobs(cluster, days, awaited):
     CHECKED_SINCE.of(cluster.state)[""] = cluster.now + timedelta(days)
     assert [*awaited_nodes(cluster.state)] == awaited
+
+
+@pytest.mark.parametrize("is_admitted", [False, True])
+@pytest.mark.parametrize(("labels", "count"), [(LABELS, 1), ({}, 0)])
+def test_the_failure_of_an_awaited_node_is_open_until_it_is_known_to_have_left_the_target(
+    is_admitted, labels, count
+):
+    cluster = ProblemCluster()
+    join(cluster, "w1", disk="w1", role="worker", labels=LABELS)
+    job = cluster.job(target=Target(every_node=True))
+    restore(cluster, back_up(cluster))
+    if is_admitted:
+        join(cluster, "w1", disk="", role="worker", up=False, joining=True)
+    cluster.ends(job, "lost", Reason.UNREPORTED, target="w1")
+    narrower = replace(job.spec, target=Target(every_node=True, labels=LABELS))
+    assert cluster.do(cluster.put_job(narrower, job.id)).refusal is None
+    assert len(cluster.state.failures) == 1
+    join(cluster, "w1", disk="new", role="worker", labels=labels)
+    assert len(cluster.state.failures) == count
