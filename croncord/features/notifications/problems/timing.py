@@ -22,6 +22,8 @@ OUTAGE_WAIT: Final = timedelta(seconds=15)
 """For the other jobs that have missed runs."""
 NODE_ALERT_WAIT: Final = timedelta(minutes=2)
 """For the alert about a node that has just gone down."""
+RECOVERIES_WAIT: Final = timedelta(hours=1)
+"""For the other jobs that recover after an outage."""
 UPDATE_WAIT: Final = timedelta(minutes=1)
 NEWS_INTERVAL: Final = timedelta(minutes=9)
 """News arrives within ten minutes. The last one is for the leader's check and a node's return."""
@@ -100,7 +102,7 @@ class _Group:
     def _is_due(self, row: Reported, last: datetime | None, now: datetime) -> bool:
         """Whether a row causes an update. `last` is the last message that could have included it."""
         began = row.waits_since or now
-        if self._can_wait(row) or not has_passed(UPDATE_WAIT, began, now):
+        if self._can_wait(row, now) or not has_passed(UPDATE_WAIT, began, now):
             return False
         if last is None:
             return True
@@ -109,7 +111,7 @@ class _Group:
         first, longest = REPETITION_INTERVALS
         return has_passed(min(first + abs(last - (self.announced_at or last)), longest), last, now)
 
-    def _can_wait(self, row: Reported) -> bool:
+    def _can_wait(self, row: Reported, now: datetime) -> bool:
         """Whether a row is left to a message that something else causes."""
         if self.has_known_node and row.problem.key in self._named:
             return True
@@ -119,7 +121,8 @@ class _Group:
             return False
         # Jobs recover one by one after an outage, and miss more work while their node is down.
         if row.problem.status == "ended":
-            return self.name == OUTAGE or is_node_alert(self.name)
+            is_after_outage = self.name == OUTAGE or is_node_alert(self.name)
+            return is_after_outage and not has_passed(RECOVERIES_WAIT, row.waits_since or now, now)
         return self.has_known_node and not _is_node(row)
 
 

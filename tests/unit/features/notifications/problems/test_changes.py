@@ -5,6 +5,7 @@ from datetime import timedelta
 
 import pytest
 
+from croncord.domain.model import Target
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.features.notifications.problems.findings import Findings
@@ -204,7 +205,7 @@ async def test_a_down_node_stands_for_its_missed_jobs_and_names_only_the_channel
     assert "- c: missed" in cluster.last_text()
     for job in jobs:
         cluster.succeeds(job)
-        await cluster.passes(180, step=10)
+        await cluster.passes(20, step=10)
     assert cluster.heard("chat")[3:] == ["a recovered; other problems: 1 ended"]
 
 
@@ -218,6 +219,22 @@ async def test_an_outage_is_one_message_and_hides_no_failure_of_its_jobs(cluster
     assert "The first missed run was due at least 29.5 h ago." in cluster.last_text()
     cluster.fails(jobs[0])
     assert await cluster.report() == [FAILED]
+
+
+@pytest.mark.parametrize("reason", [Reason.NO_QUORUM, Reason.NODE_DOWN])
+async def test_a_recovery_after_an_outage_waits_only_an_hour_for_the_other_jobs(cluster, reason):
+    jobs = [cluster.job(name, target=Target(nodes=("n3",))) for name in ("daily", "monthly")]
+    if reason is Reason.NODE_DOWN:
+        cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
+        cluster.do(RaiseNodeAlert(at=cluster.now, term=1, nodes=("n3",)))
+    for job in jobs:
+        cluster.ends(job, "missed", reason)
+    await cluster.passes(180, step=10)
+    cluster.do(MarkNodes(at=cluster.now, term=1, up=("n3",)))
+    await cluster.passes(10)
+    cluster.succeeds(jobs[0])
+    await cluster.report()
+    assert await cluster.passes(120, step=10) == [(250, "daily recovered")]
 
 
 @pytest.mark.heavy
