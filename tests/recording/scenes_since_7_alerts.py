@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.notifications.model import Notification, Notify, NotifySettings
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.clock import RescheduleJobs
@@ -127,4 +127,17 @@ def the_upgrade_records_which_alerts_were_received() -> Scene:
     cluster.finish(cluster.start(cluster.run(muted, "during")), RunState.FAILED)
     cluster.do(RaiseLevel, level=7)
     assert sum("/failure/" in it for it in ALERTED.of(cluster.state)) == 2
+    return cluster
+
+
+@scene
+def a_step_that_a_pause_has_skipped_is_a_failure_until_a_success() -> Scene:
+    cluster = listened("program")
+    first = cluster.job("extract")
+    step = cluster.job("load", after=(Dependency(job="extract"),), paused=True)
+    cluster.finish(cluster.start(cluster.run(first)))
+    assert len(cluster.state.failures) == 1
+    cluster.wait(60)
+    cluster.finish(cluster.start(cluster.run(step)))
+    assert not cluster.state.failures
     return cluster

@@ -102,7 +102,7 @@ def precedes_skips(success: Run, alert_state: AlertState, at: datetime, level: i
 
 def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
     """Whether a run was dropped in a way that causes an alert, or that already has."""
-    if status(run).alert != "dropped":
+    if status(run).alert not in ("dropped", "stopped"):
         return False
     return not alerts_once(gates_of(run), run.reason) or _is_persistent(run, job, others, at)
 

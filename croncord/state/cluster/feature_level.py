@@ -11,7 +11,11 @@ from croncord.domain.node_model import Node
 from croncord.errors import Conflict
 from croncord.state.cluster.workers import note_secrets_of_active_runs
 from croncord.state.command import AuditText, Command, LeaderCommand
-from croncord.state.failures.recording import note_routine_work, start_from_results
+from croncord.state.failures.recording import (
+    list_alerted_skips,
+    note_routine_work,
+    start_from_results,
+)
 from croncord.state.notifications.cluster_problems import CHECKED_SINCE
 from croncord.state.notifications.incidents import start_from_alerts, start_from_incidents
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
@@ -130,6 +134,8 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
             note_secrets_of_active_runs(state)
         if Rule.ACKNOWLEDGED_WORK_STAYS in new_rules:
             note_routine_work(state, self.at)
+        if Rule.LISTED_ALERTS in new_rules:
+            list_alerted_skips(state, self.at)
         if Rule.DERIVED_ALERTS in new_rules:
             start_from_incidents(state, self.at)
         if Rule.LASTING_CHECKS in new_rules and state.jobs:

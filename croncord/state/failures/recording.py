@@ -23,6 +23,7 @@ from croncord.domain.jobs.failures import (
 from croncord.domain.model import AHEAD, Job
 from croncord.domain.notifications.alert_rules import is_reported_drop, precedes_skips
 from croncord.domain.notifications.model import AlertState
+from croncord.domain.notifications.routing import kinds_of
 from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
@@ -121,6 +122,8 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
     is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
     if is_owed(result, whole.work, is_reported=is_reported):
         _open(state, _with_cause(state, whole, result), at)
+    elif is_reported:
+        _open_for_alert(state, job, result, at)
     return False
 
 
@@ -130,8 +133,24 @@ def _open_if_owed(state: ClusterState, job: Job, run: Run, at: datetime) -> None
     is_reported = not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
     if is_owed(run, new.work, is_reported=is_reported):
         _open(state, _with_cause(state, new, run), at, repeats=run.rerun_of)
-    elif status(run).job != "exempt" and not run.rerun_of:
+        return
+    if status(run).job != "exempt" and not run.rerun_of:
         count_in_backfill(state, new.backfill, skipped=1)
+    if is_reported:
+        _open_for_alert(state, job, run, at)
+
+
+def _open_for_alert(state: ClusterState, job: Job, skipped: Run, at: datetime) -> None:
+    """List a run that alerts although its own work is not owed, such as the step of a paused job.
+
+    Any later success closes it, or a step that runs only on weekdays would owe every Sunday.
+    """
+    if not (state.has(Rule.LISTED_ALERTS) and "missed" in kinds_of(job, state.notify_rule)):
+        return
+    new = new_failure(state, job, skipped)
+    work = Work(node=new.work.node, item=new.work.item, values=ANY)
+    new = replace(new, work=work, business_date=None, backfill="")
+    _open(state, _with_cause(state, new, skipped), at)
 
 
 def _with_cause(state: ClusterState, failure: OpenFailure, run: Run) -> OpenFailure:
@@ -155,7 +174,7 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
         return
     table = state.failures
     known = table.of_run(new.run.id) or table.in_slot(new.slot)
-    if known is not None and known.silence:  # its report, or a user's rerun
+    if known is not None and _gives_way(state, known, new):
         _remove(state, known)
         known = None
     is_repetition = known is not None
@@ -175,6 +194,13 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     GIVEN_UP.of(state).pop(new.job_id, None)
     # Work that was given up can become routine again, as when its job is resumed.
     store(state, with_routine_noted(state, _with_acknowledgment_of_job(state, new), at))
+
+
+def _gives_way(state: ClusterState, known: OpenFailure, new: OpenFailure) -> bool:
+    """Whether a report or a rerun replaces an entry that does not stand for its run's own work."""
+    is_for_alert = status(known.run).job == "neutral" and known.work.values == ANY
+    has_own_work = new.work.values != ANY and state.has(Rule.LISTED_ALERTS)
+    return known.silence is not None or (is_for_alert and has_own_work)
 
 
 def _unless_ended(
@@ -511,6 +537,18 @@ def start_from_results(state: ClusterState, at: datetime) -> None:
         for failure in failures_of(state, state.jobs[job_id]):
             _open(state, failure, at)
     state.acknowledgments.clear()
+
+
+def list_alerted_skips(state: ClusterState, at: datetime) -> None:
+    """Give the open alerts their failures, when the cluster reaches `Rule.LISTED_ALERTS`."""
+    for job_id in sorted(state.watches):
+        job = state.jobs.get(job_id)
+        has_alert = "missed" in state.watches[job_id].trouble.values()
+        if job is None or not has_alert or job_id in state.failures.counts:
+            continue
+        skips = [it for it in state.recent.get(job_id, ()) if is_reported_drop(it, job, (), at)]
+        if skips:
+            _open_for_alert(state, job, skips[-1], at)
 
 
 def note_routine_work(state: ClusterState, at: datetime) -> None:

@@ -20,36 +20,18 @@ def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
         return True
     if job.spec.must_end_by and (alert_state.missed_deadline or alert_state.deadlines):
         return True
-    if alert_state.trouble and _is_given_up(state, job, alert_state, now):
-        return False
+    if state.has(Rule.LISTED_ALERTS):
+        return bool(alert_state.trouble) and _has_listed_failure(state, job, now)
     # Programs expect the alert about a finished run to last until a success.
     return any(
         it != "too_long" or job.id in state.failures.counts for it in alert_state.trouble.values()
     )
 
 
-def _is_given_up(state: ClusterState, job: Job, alert_state: AlertState, now: datetime) -> bool:
-    """Whether all the work that the job's alert is about was given up, and has left the list."""
-    acknowledged = state.failures.acknowledged_counts[job.id]
-    if not (acknowledged and state.has(Rule.ACKNOWLEDGED_WORK_STAYS)):
-        return False
-    if acknowledged < state.failures.counts[job.id]:
-        return False
-    failures = state.failures.of_job(job.id)
-    # A later run can alert without opening a failure, such as a step that a pause has skipped.
-    newest = max(it.failed_at for it in failures)
-    if any(due > newest for due in alert_state.trouble_due.values()):
-        return False
-    return not any(is_failing(state, it, now) for it in failures)
-
-
-def dropped_without_failure(state: ClusterState, job_id: str) -> datetime | None:
-    """Return the due time of a run whose alert is open but not listed, such as a paused step."""
-    alert_state = state.watches.get(job_id, _NOTHING)
-    if not alert_state.trouble_due or "missed" not in alert_state.trouble.values():
-        return None
-    due = max(alert_state.trouble_due.values())
-    return due if all(due > it.failed_at for it in state.failures.of_job(job_id)) else None
+def _has_listed_failure(state: ClusterState, job: Job, now: datetime) -> bool:
+    if state.failures.acknowledged_counts[job.id] < state.failures.counts[job.id]:
+        return True
+    return any(is_failing(state, it, now) for it in state.failures.of_job(job.id))
 
 
 def jobs_that_may_have_alerts(state: ClusterState) -> list[str]:

@@ -15,7 +15,6 @@ from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, Part
 from croncord.state.notifications.incidents import forget_alerts, has_ended, queued_alerts
 from croncord.state.notifications.job_changes import reopen_alert
-from croncord.state.notifications.open_alerts import dropped_without_failure
 from croncord.state.notifications.outbox import ALERTED, INCIDENTS, NEW_ALERTS, is_muted, post
 from croncord.state.quiet.table import audit_detail
 from croncord.state.state import ClusterState, FeatureTable, Outcome
@@ -129,8 +128,7 @@ class MissedAlert(Part, frozen=True, kw_only=True):
         if job is not None and is_muted(state, job):
             return True
         if self.problem.startswith("failure/"):
-            is_dropped = alert.kind == "missed" and dropped_without_failure(state, alert.job_id)
-            return not is_dropped and state.failures.of_run(alert.run_id) is None
+            return state.failures.of_run(alert.run_id) is None
         # Only the leader knows some problems of the cluster, and it sends their ends too.
         return alert.kind != "cluster_problem" and has_ended(state, alert, now)
 

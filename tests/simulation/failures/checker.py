@@ -272,7 +272,8 @@ class _Checker:
         return (has_warning or not members) and any(map(group.is_meant_for, listed))
 
     def _compare(self, listed: frozenset[Listed]) -> None:
-        works = {it: self._work_of(self._tasks[it.run_id]) for it in listed}
+        tasks = {it: self._tasks[it.run_id] for it in listed}
+        works = {it: self._work_of(task) for it, task in tasks.items() if not task.only_alerts}
         self._debts = [it for it in self._debts if not it.may_be_gone or it.work in works.values()]
         owed = {it.work: it for it in self._owed()}
         for work, debt in owed.items():

@@ -96,6 +96,12 @@ class Task:
         return run.reason == "rollout_stopped"
 
     @property
+    def only_alerts(self) -> bool:
+        """A pause has skipped it. It is listed for its alert, until any later success."""
+        is_paused = self.run.state == "skipped" and self.run.reason in ("paused", "cluster_paused")
+        return is_paused and bool(self.request or self.run.upstream) and not self.is_owed
+
+    @property
     def causes_drop_alert(self) -> bool:
         """No job has a lock or runs for an hour, so dropping a scheduled run causes none."""
         is_scheduled = not (self.request or self.run.rerun_of or self.run.upstream)

@@ -254,7 +254,7 @@ def test_an_occasional_overlap_needs_no_attention():
     assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", None)
 
 
-def test_a_step_that_was_skipped_by_a_pause_needs_no_attention():
+def test_a_step_that_was_skipped_by_a_pause_needs_attention():
     cluster = Cluster()
     first = cluster.add_job("first", "@manual")
     cluster.add_job(schedule="@manual", after=(Dependency(job="first"),), paused=True)
@@ -262,7 +262,7 @@ def test_a_step_that_was_skipped_by_a_pause_needs_no_attention():
     cluster.decide()
     finish_all(cluster)
     cluster.add_job(schedule="@manual", after=(Dependency(job="first"),))
-    assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", None)
+    assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", "skipped")
 
 
 def test_a_lost_run_leaves_the_result_when_it_is_active_again():

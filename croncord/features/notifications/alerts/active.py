@@ -167,8 +167,10 @@ def _run_alerts(
             kind: Kind = "failure" if is_failure else "late"
             covered.setdefault(kind, []).append(it)
             starting.add(kind)
-    for kind in _unlisted(state, job, alert_state, raised, now):
-        covered.setdefault(kind, [])
+    # Below that feature level, an alert can last without a listed problem.
+    if raised and not state.has(Rule.LISTED_ALERTS) and has_open_alert(state, job, now):
+        for kind in raised:
+            covered.setdefault(kind, [])
     return [
         ActiveAlert(_brief(job, kind, found, now), found, may_start=kind in starting)
         for kind, found in covered.items()
@@ -203,20 +205,6 @@ def _of_failures(
     if "failure" in found and "late" not in raised:  # a later failure takes over
         found.pop("late", None)
     return found
-
-
-def _unlisted(
-    state: ClusterState, job: Job, alert_state: AlertState, raised: set[Kind], now: datetime
-) -> set[Kind]:
-    """Return the alerts that last without a listed problem."""
-    if not raised or not has_open_alert(state, job, now):
-        return set()
-    # An acknowledged failure has left the list, but returns to it at the next feature level.
-    if not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
-        return raised
-    # A run can be dropped without a failure of its own, such as the step of a paused job.
-    is_dropped = "missed" in alert_state.trouble.values() and bool(alert_state.trouble_due)
-    return raised & {"late"} if is_dropped else set()
 
 
 def _brief(job: Job, kind: Kind, problems: Sequence[Problem], now: datetime) -> Notification:

@@ -17,7 +17,7 @@ from croncord.domain.notifications.incidents import (
     reported_problems,
 )
 from croncord.domain.notifications.model import AlertState, Notification, Outage
-from croncord.domain.notifications.routing import alert_kind, channels_of, kinds_of
+from croncord.domain.notifications.routing import alert_kind
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.record import run_id
 from croncord.domain.runs.status import status
@@ -36,12 +36,10 @@ from croncord.state.notifications.incidents import (
     records_alerts,
     standing_alerts,
 )
-from croncord.state.notifications.open_alerts import dropped_without_failure
 from croncord.state.notifications.outbox import (
     ALERTED,
     INCIDENTS,
     PENDING_MAX,
-    is_muted,
     problem_start,
 )
 from croncord.state.notifications.reports import MissedAlert, ProblemMessage
@@ -105,8 +103,6 @@ async def missing_alerts(
     findings: Findings,
     space: QueueSpace,
     now: datetime,
-    *,
-    scope: Scope,
 ) -> list[MissedAlert]:
     """Return an event for each open problem that is routed to a channel which lacks it."""
     standing = {problem_key(it): it for it in standing_alerts(state, now)}
@@ -121,10 +117,6 @@ async def missing_alerts(
             others = _others_of_host(problem, listed)
             alert = replace(alert, at=now, open_since=it.since, other_problems=others)
             gaps.fill(problem.key, channels, alert)
-    for job, due in _unlisted_drops(state, scope):
-        key = f"failure/{job.id}"
-        if channels := gaps.lacking(key, channels_of(job, state.notify_rule)):
-            gaps.fill(key, channels, _drop_alert(state, job, due, now))
     return gaps.missing
 
 
@@ -133,25 +125,6 @@ def _others_of_host(problem: Problem, listed: Mapping[str, Finding]) -> tuple[st
         return ()
     same = (key for key, it in listed.items() if it.problem.cause == problem.cause)
     return tuple(key for key in same if key != problem.key)
-
-
-def _unlisted_drops(state: ClusterState, scope: Scope) -> Iterator[tuple[Job, datetime]]:
-    """Yield the jobs that want the alert of a run which was dropped without a failure."""
-    job_ids = state.watches if scope.job_ids is None else scope.job_ids
-    for job_id in job_ids:
-        due, job = dropped_without_failure(state, job_id), state.jobs.get(job_id)
-        if due is None or job is None or job_id in LATE_REPORTS.of(state):
-            continue
-        if "missed" in kinds_of(job, state.notify_rule) and not is_muted(state, job):
-            yield job, due
-
-
-def _drop_alert(state: ClusterState, job: Job, due: datetime, now: datetime) -> Notification:
-    alert = Notification(kind="missed", at=now, job_id=job.id, job=job.name, nominal_time=due)
-    for run in state.recent.get(job.id, ()):
-        if run.nominal_time == due and status(run).alert in ("dropped", "stopped"):
-            alert = result_notification(state, job, run, now, "missed")
-    return replace(alert, open_since=due)
 
 
 def _shown(found: Finding, listed: Mapping[str, Finding]) -> Finding:
@@ -232,10 +205,8 @@ def closed_alerts(
     standing = {problem_key(it) for it in standing_alerts(state, now)}
     for key, at in alerted.items():
         problem = key.partition("/")[2]
-        kind, _, job_id = problem.partition("/")
-        if problem in listed or problem in standing or job_id in LATE_REPORTS.of(state):
-            continue
-        if not (kind == "failure" and dropped_without_failure(state, job_id)):
+        is_held = problem.partition("/")[2] in LATE_REPORTS.of(state)
+        if not (problem in listed or problem in standing or is_held):
             yield key, at
 
 

@@ -104,9 +104,7 @@ class Report:
         space = missing_events.QueueSpace(state)
         listed = {key: it for key, it in self._found.items() if not it.is_over}
         if state.has(Rule.DERIVED_ALERTS):
-            alerts = await missing_events.missing_alerts(
-                state, listed, self._findings, space, now, scope=scope
-            )
+            alerts = await missing_events.missing_alerts(state, listed, self._findings, space, now)
             self._parts += [("alerts", it) for it in alerts]
             closed = missing_events.closed_alerts(state, alerted, listed, now)
             self._parts += [("closed", it) for it in closed]

@@ -440,9 +440,9 @@ async def test_a_step_is_owed_once_its_lost_upstream_run_has_succeeded(backend):
     assert await owed(backend) == []
 
 
-async def test_a_paused_step_is_owed_only_after_a_rerun(backend):
+async def test_a_paused_step_without_alerts_is_owed_only_after_a_rerun(backend):
     await backend.job("extract")
-    await backend.job("load", after=["extract"], paused=True)
+    await backend.job("load", after=["extract"], paused=True, notify={"on": ["failure"]})
     await ran(backend, "succeeded", "extract")
     assert await owed(backend) == []
     await ran(backend, "failed", "extract")

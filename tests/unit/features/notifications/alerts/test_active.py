@@ -70,11 +70,10 @@ def test_alerts_have_their_released_names_until_a_success(level, states, names):
 
 
 @pytest.mark.parametrize("level", LEVELS)
-def test_a_dropped_run_fires_although_it_opens_no_failure(level):
+def test_a_step_that_a_pause_has_skipped_fires_until_a_success(level):
     cluster = Cluster(level)
     cluster.ends("skipped", Reason.PAUSED, trigger=Trigger.AFTER)
-    assert (cluster.kinds(), len(cluster.state.failures)) == (["missed"], 0)
-    assert cluster.names() == [LATE]
+    assert (cluster.kinds(), cluster.names()) == (["missed"], [LATE])
     cluster.ends("succeeded")
     assert cluster.alerts() == {}
 

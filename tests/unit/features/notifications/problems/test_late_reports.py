@@ -271,7 +271,8 @@ async def test_skips_end_the_silence_but_no_earlier_failure(world, has_failed):
     world.send(job, "oooo")
     await world.rest()
     assert world.problems(job) == ["failed"] * has_failed
-    assert "recovery" not in world.events("ops")
+    ends = [it.reason for it in world.received["ops"] if it.kind == "recovery"]
+    assert ends == ([] if has_failed else ["closed"])
 
 
 @pytest.mark.parametrize("is_reclaimed", [False, True])

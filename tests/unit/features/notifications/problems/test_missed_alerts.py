@@ -155,8 +155,7 @@ async def test_the_end_of_a_mute_sends_a_step_that_a_pause_has_skipped(cluster, 
     mute(cluster, job, False)
     await cluster.passes(5)
     [alert] = cluster.received["pager"]
-    assert (alert.kind, alert.nominal_time) == ("missed", run.nominal_time)
-    assert alert.run_id == ("" if later_runs else run.id)
+    assert (alert.kind, alert.run_id, alert.nominal_time) == ("missed", run.id, run.nominal_time)
     cluster.succeeds(job)
     await cluster.passes(5)
     assert cluster.events("pager") == ["missed", "recovery"]
