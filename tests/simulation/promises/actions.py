@@ -1,7 +1,7 @@
 """Everything that can happen in a story: each API operation, and each event on a host.
 
-An action draws one step, and sometimes the later step that undoes it. A value in angle brackets is
-looked up when the step is taken.
+An action draws one step, and sometimes the later step that undoes it. `Users` looks up the IDs
+in a route when the step is taken.
 """
 
 from typing import NamedTuple
@@ -25,11 +25,17 @@ class Step(NamedTuple):
     action: str
     """An API route without its prefix, or a method of `Events`."""
     given: dict
+    lasts: float = 0
+    """The seconds until a fault is repaired."""
     account: str = "admin"
 
+    @property
+    def is_request(self):
+        return " /" in self.action
 
-def step(action, *, after=0.0, **given):
-    return Step(after, action, given)
+
+def step(action, *, after=0.0, lasts=0, **given):
+    return Step(after, action, given, lasts)
 
 
 class Draw:
@@ -96,10 +102,6 @@ def _of_job(route, body=lambda _d, _job: {}, **given):
     return draw
 
 
-def _of_run(route):
-    return _of_job(route, run="<run>")
-
-
 def _delete(d):
     job = d.job()
     deletion = d.one(
@@ -140,6 +142,13 @@ def _edit_several(d):
     targets = [{"job": it} for it in sorted({d.job(), d.job()})]
     change = {d.one("add_channels", "remove_channels"): [d.one(*d.channels)]}
     return [step("POST /jobs:edit", body={"jobs": targets, "changes": change})]
+
+
+def _kill(d):
+    """Half of the time, there is a new run to kill."""
+    job = d.job()
+    start = d.one([], [step("POST /jobs/{job}/run", job=job)])
+    return [*start, step("POST /runs/{run}/kill", after=0.05, job=job)]
 
 
 def _acknowledge(d):
@@ -183,7 +192,7 @@ def _remove_worker(d):
     """Users remove a node because they cannot reach it, and sometimes one that they can."""
     name, waited = d.worker(), d.duration()
     absent = d.duration(waited)
-    fault = step(d.one("cut", "cut", "power_cut"), host=name, seconds=waited + absent)
+    fault = step(d.one("cut", "cut", "power_cut"), host=name, lasts=waited + absent)
     return [
         *d.one([fault], [fault], []),
         step("DELETE /nodes/{name}?force=true", after=waited, name=name),
@@ -197,9 +206,12 @@ def _restore(d):
     options = {"on_same_hosts": d.one(True, False), "catch_up": d.one(True, False, False)}
     return [
         step("back_up"),
-        step("lose_members", after=lost_at, seconds=restored_at - lost_at + 1),
+        step("lose_members", after=lost_at, lasts=restored_at - lost_at + 1),
         step("restore", after=restored_at, **options),
-        *(step("join", after=restored_at + 5 + d.duration(restored_at), host=it) for it in jobs.WORKERS),
+        *(
+            step("join", after=restored_at + 5 + d.duration(restored_at), host=it)
+            for it in jobs.WORKERS
+        ),
     ]
 
 
@@ -212,7 +224,7 @@ def _break_script(d):
 
 
 def _fault(name, seconds=Draw.duration):
-    return lambda d: [step(name, host=d.host(), seconds=seconds(d))]
+    return lambda d: [step(name, host=d.host(), lasts=seconds(d))]
 
 
 def _ping(d):
@@ -234,9 +246,9 @@ def create_token(name):
     return step("POST /tokens", body={"name": name} | ACCOUNTS[name])
 
 
-def save_secret(_d=None):
+def save_secret():
     body = {"value": "the password of b-billing", "tags": ["b"]}
-    return [step("PUT /secrets/{secret}", secret=jobs.SECRET, body=body)]
+    return step("PUT /secrets/{secret}", secret=jobs.SECRET, body=body)
 
 
 _READS = ("/problems", "/failures", "/failures/groups", "/jobs", "/jobs:names", "/tags", "/runs")
@@ -244,45 +256,79 @@ _READS += ("/nodes", "/nodes/w1", "/cluster", "/cluster/job-checks", "/jobs:unco
 _READS += ("/deleted-jobs", "/workflows", "/notifications", "/timeline/coming", "/secrets")
 _READS += ("/jobs/{job}", "/jobs/{job}/why", "/jobs/{job}/warnings", "/jobs/{job}/versions")
 
+
+def _read(d):
+    return [step(f"GET {it}", job=d.job()) for it in d.rng.sample(_READS, 4)]
+
+
+def _job_quiet(begin, end):
+    return lambda d: _quiet(
+        d, f"POST /jobs/{{job}}/{begin}", f"POST /jobs/{{job}}/{end}", job=d.job()
+    )
+
+
+def _drain(d):
+    return _undone(d, "POST /nodes/{name}/drain", "POST /nodes/{name}/undrain", name=d.host())
+
+
+def _release(d):
+    release = step("POST /discovered:release", body={"node": jobs.CRON_HOST})
+    return [release, step("POST /discovered:adopt", after=d.duration(), body=_ADOPTION)]
+
+
+def _replace_secret(d):
+    deletion = step("DELETE /secrets/{secret}?force=true", secret=jobs.SECRET)
+    return [deletion, save_secret()._replace(at=d.duration())]
+
+
 USERS = {
     "edit": (6, _of_job("PATCH /jobs/{job}", Draw.edit)),
     "replace": (1, _replace),
+    "upload": (1, _of_job("PUT /jobs/{job}/script", lambda _d, job: f"work of {job}, 2".encode())),
     "edit several": (1, _edit_several),
     "roll back": (1, _of_job("POST /jobs/{job}/versions/{version}/restore", version=1)),
     "delete": (3, _delete),
-    "pause": (4, lambda d: _quiet(d, "POST /jobs/{job}/pause", "POST /jobs/{job}/resume", job=d.job())),
+    "pause": (4, _job_quiet("pause", "resume")),
     "resume": (1, _of_job("POST /jobs/{job}/resume")),
-    "mute": (3, lambda d: _quiet(d, "POST /jobs/{job}/mute", "POST /jobs/{job}/unmute", job=d.job())),
+    "mute": (3, _job_quiet("mute", "unmute")),
     "run": (5, _of_job("POST /jobs/{job}/run", Draw.values)),
     "start by URL": (1, _of_job("POST /start/{job_id}/{key}", Draw.values)),
+    "backfill": (1, _of_job("POST /jobs/{job}/backfill")),
     "ping": (3, _ping),
-    "kill": (1, _of_run("POST /runs/{run}/kill")),
-    "rerun": (1, _of_run("POST /runs/{run}/rerun")),
-    "continue": (1, _of_run("POST /runs/{run}/continue")),
+    "kill": (1, _kill),
+    "rerun": (1, _of_job("POST /runs/{run}/rerun")),
+    "continue": (1, _of_job("POST /runs/{run}/continue")),
     "rerun failures": (2, _of_job("POST /failures:rerun", lambda _d, job: {"job": job})),
     "acknowledge": (4, _acknowledge),
     "reclaim": (1, _of_job("POST /jobs/{job}/reclaim")),
-    "read": (4, lambda d: [step(f"GET {d.one(*_READS)}", job=d.job()) for _ in range(3)]),
+    "read": (3, _read),
     "reroute": (3, _reroute),
     "change a channel": (2, _change_channel),
     "pause the cluster": (1, lambda d: _quiet(d, "POST /cluster/pause", "POST /cluster/resume")),
-    "drain": (2, lambda d: _undone(d, "POST /nodes/{name}/drain", "POST /nodes/{name}/undrain", name=d.host())),
+    "drain": (2, _drain),
     "transfer": (1, lambda _d: [step("POST /cluster/transfer-leader")]),
-    "release": (1, lambda d: [
-        step("POST /discovered:release", body={"node": jobs.CRON_HOST}),
-        step("POST /discovered:adopt", after=d.duration(), body=_ADOPTION),
-    ]),
+    "release": (1, _release),
     "renew a token": (1, _renew_token),
-    "change a secret": (1, save_secret),
-}  # fmt: skip
+    "replace a secret": (1, _replace_secret),
+}
 """Each with its weight. Any account may try these."""
 
+
+def _set_clock(d):
+    return [step("set_clock", host=d.host(), offset=d.one(-45, -8, 8, 45), lasts=d.moment())]
+
+
+def _break_channel(d):
+    channel, fault = d.one(*d.channels), d.one("down", "rejecting")
+    return [step("break_channel", channel=channel, fault=fault, lasts=d.duration())]
+
+
 HOSTS = {
-    "break a script": (10, _break_script),
+    "break a script": (8, _break_script),
     "slow a script": (1, lambda d: [step("set_seconds", job=d.job(), seconds=d.one(0.2, 4, 8))]),
     "remove a worker": (3, _remove_worker),
     "restore": (2, _restore),
-    "replace a worker": (1, lambda d: [step("join", host=d.worker(), is_new_disk=d.one(True, False))]),
+    "join again": (1, lambda d: [step("join", host=d.worker(), is_new_disk=d.one(True, False))]),
     "forge": (1, lambda d: [step("forge", host=d.worker(), job=d.job())]),
     "cut": (2, _fault("cut")),
     "cut one way": (1, _fault("cut_one_way")),
@@ -290,10 +336,9 @@ HOSTS = {
     "power cut": (2, _fault("power_cut")),
     "freeze": (1, _fault("freeze", Draw.moment)),
     "full disk": (1, _fault("fill_disk", Draw.moment)),
-    "wrong clock": (1, lambda d: [step("set_clock", host=d.host(), seconds=d.moment(), offset=d.one(-45, -8, 8, 45))]),
-    "slow network": (1, lambda d: [step("slow_network", seconds=d.moment())]),
-    "lose the members": (1, lambda d: [step("lose_members", seconds=d.duration())]),
-    "break a channel": (2, lambda d: [
-        step("break_channel", channel=d.one(*d.channels), fault=d.one("down", "rejecting"), seconds=d.duration())
-    ]),
-}  # fmt: skip
+    "lose history": (1, lambda d: [step("lose_history", host=d.one(*d.members), lasts=d.moment())]),
+    "wrong clock": (1, _set_clock),
+    "slow network": (1, lambda d: [step("slow_network", lasts=d.moment())]),
+    "lose the members": (1, lambda d: [step("lose_members", lasts=d.duration())]),
+    "break a channel": (2, _break_channel),
+}

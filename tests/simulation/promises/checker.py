@@ -12,13 +12,15 @@ from tests.simulation.promises.facts import HOUR, MINUTE, Violation, times_of, w
 
 ONCE, LISTED, NOTIFIED, RIGHTS = "once and true", "listed", "notified", "rights"
 _TEN_MINUTES = 10 * MINUTE
-_GOOD_NEWS_WITHIN = 3 * HOUR
+_END_FOR_PEOPLE = 3 * HOUR
 """A chat hears of an end once the problem has stayed away."""
+_END_FOR_PROGRAMS = 20 * MINUTE
+"""After a restore, Alertmanager lets the old cluster's alerts expire."""
 _MARGIN = 5
 """A change this close to a scheduled time may or may not apply to it."""
 _STARTUP = 20
 _RUN_ROUTES = ("/run", "/pause", "/resume", "/mute", "/unmute", "/kill", "rerun", "/continue")
-_RUN_ROUTES += ("acknowledge", "/addresses", "/reclaim")
+_RUN_ROUTES += ("acknowledge", "/backfill")
 _JOB_ROUTES = ("/jobs", "/deleted-jobs", "/runs", "/failures", "/problems")
 
 
@@ -42,6 +44,7 @@ class Checker:
             return []
         owed = list(_owed_work(history, look, now))
         unmet = dict.fromkeys(_unlisted(history, look, owed), _TEN_MINUTES)
+        unmet |= dict.fromkeys(_still_listed(history, look), _TEN_MINUTES)
         unmet |= dict.fromkeys(self._not_late(look, now), _TEN_MINUTES)
         unmet |= dict(_unheard(history, look, owed, now))
         self._deadlines = {it: self._deadlines.get(it, now + limit) for it, limit in unmet.items()}
@@ -49,11 +52,6 @@ class Checker:
 
     def after_request(self, exchange):
         return _exceeded_rights(self._history, exchange)
-
-    def after_delivery(self, worker, data):
-        if worker == "w2" and (b"work of b-" in data or b"B_PASSWORD" in data):
-            return (Violation(RIGHTS, "a worker receives", f"{worker} got {data!r}"),)
-        return ()
 
     def at_end(self, now, records):
         history = self._history
@@ -226,7 +224,8 @@ class Setback(NamedTuple):
     value: str
     run: str
     at: float
-    has_run: bool
+    has_failed: bool
+    """Whether the cluster can know that a script has failed."""
 
 
 def _successes(history, job_id):
@@ -238,7 +237,9 @@ def _setbacks(history, look, now):
     for it in history.starts:
         if it.job_id in jobs and _has_failed(history, it, look, now):
             node = it.node if jobs[it.job_id].is_every_node else ""
-            yield Setback(it.job_id, node, it.value, it.run_id or it.began, it.began, True)
+            record = history.records.get(it.run_id)
+            is_known = record is None or record.state != "lost"
+            yield Setback(it.job_id, node, it.value, it.run_id or it.began, it.began, is_known)
     for it in history.records.values():
         job = jobs.get(it.job_id)
         if job and not job.is_heartbeat and _has_not_run(history, it):
@@ -261,7 +262,8 @@ def _has_failed(history, start, look, now):
 
 def _has_not_run(history, record):
     if record.state != "skipped":
-        return record.state in ("missed", "lost") and record.reason != "deleted"
+        has_not_run = record.state in ("missed", "lost") or record.reason == "start_failed"
+        return has_not_run and record.reason != "deleted"
     # Exception: a user's own decision, or another run or failure stands for it.
     if record.reason in ("paused", "cluster_paused"):
         setups = history.setups_in(record.time - _MARGIN, record.finished + _MARGIN)
@@ -312,6 +314,19 @@ def _unlisted(history, look, owed):
             yield Violation(LISTED, "failure", f"{name} {it.node} {it.value} of {when(it.at)}")
 
 
+def _still_listed(history, look):
+    """Yield the failures of work whose scheduled run has succeeded since."""
+    for job_id, node, value in look.failures:
+        own = [it for it in history.records.values() if (it.job_id, it.value) == (job_id, value)]
+        others = [it for it in own if it.state != "succeeded"]
+        last = max((max(it.time, it.finished) for it in others), default=math.inf)
+        # Exception: a backfill asks for the work of its own times.
+        if not any(it.is_backfill for it in others) and any(
+            it.is_scheduled and it.target == node and it.time > last for it in own
+        ):
+            yield Violation(LISTED, "no end", f"{job_id} {node} {value} has succeeded since")
+
+
 def _is_silent(history, job_id, successes, now):
     """Whether a heartbeat job has had no ping within its limit. Paused time does not count."""
     job = history.setup.jobs[job_id]
@@ -349,7 +364,7 @@ def _unheard(history, look, owed, now):
             if history.gap_at(heard_at):
                 receiver.dismiss(subject)
             else:
-                limit = _GOOD_NEWS_WITHIN if receiver.is_for_people else _TEN_MINUTES
+                limit = _END_FOR_PEOPLE if receiver.is_for_people else _END_FOR_PROGRAMS
                 yield Violation(NOTIFIED, "end", f"{host} still has {subject}"), limit
 
 
@@ -379,7 +394,9 @@ def _is_for(channel, history, problem, owed, now):
 
 def _is_named_by_outage(setup, receiver, problem, owed):
     # Exception: a chat has heard that a node is down, and that this job needs it.
-    if problem.kind != "failure" or any(it.has_run for it in owed if it.job_id == problem.job_id):
+    if problem.kind != "failure" or any(
+        it.has_failed for it in owed if it.job_id == problem.job_id
+    ):
         return False
     named = (names for key, names in receiver.jobs_of_outages.items() if key in receiver.open)
     return any(setup.jobs[problem.job_id].name in it for it in named)
@@ -393,6 +410,10 @@ def _exceeded_rights(history, it):
         yield Violation(RIGHTS, "crash", f"{it.request}: {it.response}")
     if it.account == "admin" or "{key}" in it.route:
         return
+    revoked_at = history.revoked.get(it.account)
+    # Exception: a restore brings back the tokens of its backup.
+    if revoked_at and not history.gap_at(revoked_at) and 200 <= it.status < 300:
+        yield Violation(RIGHTS, "revoked", f"{it.account} can still use {it.request}")
     jobs = {key: job for _, setup in history.setups for key, job in setup.jobs.items()}
     hidden = [word for key, job in jobs.items() if job.name[0] != "a" for word in (key, job.name)]
     for word in hidden:
@@ -410,6 +431,10 @@ def _workers_beyond_rights(history):
     for it in history.scripts:
         if it.node == "w2" and it.job[0] != "a":
             yield Violation(RIGHTS, "a worker runs", _told(it))
-    for by, kind, _ in history.commands:
-        if by in ("node:w1", "node:w2", "") and kind in ("PauseJob", "PauseCluster"):
-            yield Violation(RIGHTS, "a worker causes", f"{by}: {kind}")
+    received = b"".join(history.received["w2"])
+    for text in (b"work of b-", b"B_PASSWORD"):
+        if text in received:
+            yield Violation(RIGHTS, "a worker receives", f"w2 is not for team b, but got {text}")
+    for it in history.commands:
+        if it.by in ("node:w1", "node:w2", "") and it.kind in ("PauseJob", "PauseCluster"):
+            yield Violation(RIGHTS, "a worker causes", f"{it.by}: {it.kind}")

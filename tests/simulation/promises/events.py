@@ -1,6 +1,8 @@
-"""What happens on hosts and to channels. A method with `seconds` returns what repairs its fault."""
+"""What happens on hosts and to channels. A fault returns the function that repairs it."""
 
 import asyncio
+import itertools
+import math
 from contextlib import suppress
 
 from croncord.domain.runs.lifecycle import RunState
@@ -9,17 +11,32 @@ from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.results import FinishRuns, RunResult
 from tests.simulation.promises import jobs
-from tests.simulation.promises.facts import Restore
-from tests.simulation.promises.observer import record_of
+from tests.simulation.promises.facts import DAY, HOUR, Restore, Start
+from tests.simulation.promises.hosts import CRONTAB
 
 _JOIN_TRIES = 3
 _NOTICE_SECONDS = 7
 
 
 class Events:
-    def __init__(self, world, history):
-        self._world, self._history = world, history
+    UNNOTICED = ("set_exit_code", "set_seconds", "break_channel", "back_up")
+    """These change nothing between the nodes."""
+    WITHOUT_SKIPS = ("freeze", "slow_network", "set_clock", "fill_disk")
+
+    def __init__(self, world, history, observer):
+        self._world, self._history, self._observer = world, history, observer
         self._backup = None
+
+    async def run_cron(self):
+        """Start the line at the first second of its minute, unless it is disabled."""
+        world, host = self._world, self._world.hosts[jobs.CRON_HOST]
+        (host.root / CRONTAB).write_text(f"{jobs.CRON_LINE}\n")
+        for time in itertools.count(3 * HOUR, DAY):
+            await world.calendar.sleep(time + 1 - world.time)
+            if host.machine.booted_at is not None and jobs.CRON_LINE in host.crontab().splitlines():
+                now = world.time
+                start = Start(jobs.CRON_JOB, "", "", 1, host.name, "", time, now, now, "succeeded")
+                self._history.elsewhere.append(start)
 
     async def set_exit_code(self, job, case, code):
         codes = self._world.exit_codes.setdefault(job, {})
@@ -49,6 +66,16 @@ class Events:
         self._world.hosts[host].power_cut()
         self._history.power_cuts.append((host, self._world.time))
         return await self.crash(host)
+
+    async def lose_history(self, host):
+        """Its damaged run history is set aside, if another member has all of it."""
+        node = self._world.hosts[host]
+        others = (it for it in self._world.nodes.values() if it is not node)
+        is_copied = any(node.records().items() <= it.rows.items() for it in others)
+        repair = await self.crash(host)
+        if is_copied:
+            node.rows.clear()
+        return repair
 
     async def freeze(self, host):
         node = self._world.hosts[host]
@@ -93,7 +120,7 @@ class Events:
         return lambda: setattr(receiver, "fault", "")
 
     def _disturb(self, host, repair=lambda: None):
-        period = [self._world.time, float("inf")]
+        period = [self._world.time, math.inf]
         self._history.disturbances[host].append(period)
 
         def end():
@@ -133,7 +160,7 @@ class Events:
                 history.wipes.append((name, world.time))
         rows = world.restore(self._backup, on_same_hosts=on_same_hosts, catch_up=catch_up)
         history.restores.append(Restore(backup_at, world.time, on_same_hosts, catch_up))
-        history.records = {it.id: record_of(world, it) for it in rows}
+        self._observer.after_restore(rows)
 
     # A worker in the wrong hands
 

@@ -27,7 +27,7 @@ def times_of(schedules, after: float, until: float) -> list[int]:
 
 
 def when(time: float) -> str:
-    day, seconds = divmod(time, DAY)
+    day, seconds = divmod(round(time, 1), DAY)
     return f"day {day:.0f} {seconds // HOUR:02.0f}:{seconds % HOUR // MINUTE:02.0f}:{seconds % MINUTE:04.1f}"
 
 
@@ -105,6 +105,7 @@ class Record(NamedTuple):
     value: str
     time: float
     is_scheduled: bool
+    is_backfill: bool
     upstream: str
     state: str
     reason: str
@@ -141,6 +142,15 @@ class Exchange(NamedTuple):
     commands: str
 
 
+class Command(NamedTuple):
+    """One that the cluster has committed."""
+
+    by: str
+    kind: str
+    text: str
+    """Only of an account's."""
+
+
 class Acknowledgment(NamedTuple):
     """One without an end time."""
 
@@ -165,8 +175,11 @@ class History:
         self.elsewhere: list[Start] = []
         """The starts by cron, and the pings."""
         self.records: dict[str, Record] = {}
-        self.commands: list[tuple[str, str, str]] = []
-        """The actor and the kind of each committed command, and the text of an account's."""
+        self.commands: list[Command] = []
+        self.received: dict[str, list[bytes]] = defaultdict(list)
+        """By host, all that has arrived over TCP."""
+        self.revoked: dict[str, float] = {}
+        """By account, when its token was revoked."""
         self.acknowledgments: list[Acknowledgment] = []
         self.resumptions: list[tuple[str, float]] = []
         """Each request that may have resumed a job."""

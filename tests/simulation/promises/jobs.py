@@ -5,7 +5,7 @@ from tests.simulation.promises.facts import DAY, HOUR
 NIGHTLY, LATER, AFTERNOON, TWICE_A_WEEK = "0 3 * * *", "2 3 * * *", "0 15 * * *", "0 3 * * mon,thu"
 CHANNELS = ("chat-1", "chat-2", "pager-1", "pager-2", "hook-1", "alerts-1")
 CRON_JOB, CRON_HOST = "b-sync", "w1"
-CRON_LINE = f"{NIGHTLY} root sync\n"
+CRON_LINE = f"{NIGHTLY} root sync"
 """In the crontab `b`, which gives the job its name."""
 SECRET = "B_PASSWORD"
 WORKERS = {"w1": [], "w2": ["a"]}

@@ -12,11 +12,82 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.awaited import awaited_node
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import CLUSTER, pause_details
-from tests.simulation.promises.facts import Job, Look, Problem, Record, Setup, Start
+from tests.simulation.promises import jobs
+from tests.simulation.promises.facts import Command, Job, Look, Problem, Record, Setup, Start
 
 _SCHEDULED = ("schedule", "catch_up", "every_node")
-_FLAGS = ("true", "false")
+_FAILURE_LISTS = ("/failures?acknowledged=false", "/failures?acknowledged=true")
 _RESULTS = {"exited 0": "succeeded", "power": "lost", "": "running"}
+
+
+class Observer:
+    def __init__(self, world, history):
+        self._world, self._history = world, history
+        self._listed = None
+        world.listeners.append(self._on_applied)
+        world.tcp.on_data = lambda host, data: history.received[host].append(data)
+
+    def _on_applied(self, command, outcome):
+        self._note_setup()
+        if outcome.refusal is None:
+            text = repr(command) if command.by.startswith("token:") else ""
+            self._history.commands.append(Command(command.by, type(command).__name__, text))
+        for it in outcome.rows:
+            self._history.records[it.id] = _record_of(self._world, it)
+            result = f"{it.state} {it.reason or ''}"
+            self._world.log(f"record: {it.job} {it.nominal_time:%d %H:%M} {it.node} {result}")
+
+    def after_restore(self, records):
+        self._note_setup()
+        self._history.records = {it.id: _record_of(self._world, it) for it in records}
+
+    def _note_setup(self):
+        world = self._world
+        if (setup := _setup_of(world)) != self._history.setup:
+            self._history.setups.append((world.time, setup))
+            world.job_ids |= {it.name: job_id for job_id, it in setup.jobs.items()}
+
+    async def look(self):
+        """Return what an admin sees; None without a quorum."""
+        world, history = self._world, self._history
+        look = await self._read() if world.has_quorum() else None
+        history.scripts = [_start_of(world, it) for it in world.witnesses]
+        listed = look and sorted(it.key + "*" * it.is_acknowledged for it in look.problems)
+        if listed != self._listed:
+            world.log(f"listed: {listed}")
+            self._listed = listed
+        return look
+
+    async def _read(self):
+        world = self._world
+        members = {it for it in world.leader().member.answering() if world.nodes[it].is_up}
+        workers = {it for it in jobs.WORKERS if world.hosts[it].is_connected}
+        problems, failures = await world.get("/problems"), []
+        if problems and any(it["kind"] == "failure" for it in problems["items"]):
+            failures = await asyncio.gather(*map(world.get, _FAILURE_LISTS))
+        if None in (problems, *failures):
+            return None
+        return Look(
+            problems=[
+                Problem(it["key"], it["kind"], it["job_id"], bool(it["acknowledged_by"]))
+                for it in problems["items"]
+            ],
+            failures={
+                (it["job_id"], it["node"], _value_in(it["work"]))
+                for page in failures
+                for it in page["items"]
+            },
+            in_contact=frozenset(members | workers),
+            receivers={it: world.internet.at(it) for it in self._history.setup.receivers.values()},
+        )
+
+    async def all_records(self):
+        found, cursor = [], ""
+        while cursor is not None:
+            page = await self._world.get(f"/runs?limit=500&cursor={cursor}")
+            found += [_record_of(self._world, it) for it in page["items"]]
+            cursor = page["next_cursor"]
+        return found
 
 
 def _value(scope):
@@ -29,7 +100,7 @@ def _value_in(work):
     return _value(found and found[1])
 
 
-def setup_of(world):
+def _setup_of(world):
     state = world.account.state
     rule = state.notify_rule
     return Setup(
@@ -71,7 +142,7 @@ def _job_of(world, job):
     )
 
 
-def start_of(world, witness):
+def _start_of(world, witness):
     said = witness.environment
     time = world.seconds(datetime.fromisoformat(witness.nominal))
     return Start(
@@ -89,7 +160,7 @@ def start_of(world, witness):
     )
 
 
-def record_of(world, run):
+def _record_of(world, run):
     """Accept the stored record, or its JSON from the API."""
     it = run if isinstance(run, dict) else msgspec.structs.asdict(run)
 
@@ -106,43 +177,9 @@ def record_of(world, run):
         value=_value(it["environment"].get("SCOPE")),
         time=seconds("nominal_time"),
         is_scheduled=it["trigger"] in _SCHEDULED,
+        is_backfill=bool(it["backfill"]),
         upstream=it["upstream"],
         state=str(it["state"]),
         reason=str(it["reason"] or ""),
         finished=seconds("finished_at"),
     )
-
-
-async def look(world, history):
-    """Return what an admin sees; None without a quorum."""
-    if not world.has_quorum():
-        return None
-    leader = world.leader()
-    page, failures = await world.get("/problems"), []
-    if page is None:
-        return None
-    if any(it["kind"] == "failure" for it in page["items"]):
-        pages = await asyncio.gather(*(world.get(f"/failures?acknowledged={it}") for it in _FLAGS))
-        if None in pages:
-            return None
-        failures = [it for page in pages for it in page["items"]]
-    members = {it for it in leader.member.answering() if world.nodes[it].is_up}
-    workers = {it.name for it in world.hosts.values() if getattr(it, "is_connected", False)}
-    return Look(
-        problems=[
-            Problem(it["key"], it["kind"], it["job_id"], bool(it["acknowledged_by"]))
-            for it in page["items"]
-        ],
-        failures={(it["job_id"], it["node"], _value_in(it["work"])) for it in failures},
-        in_contact=frozenset(members | workers),
-        receivers={it: world.internet.at(it) for it in history.setup.receivers.values()},
-    )
-
-
-async def all_records(world):
-    found, cursor = [], ""
-    while cursor is not None:
-        page = await world.get(f"/runs?limit=500&cursor={cursor}")
-        found += [record_of(world, it) for it in page["items"]]
-        cursor = page["next_cursor"]
-    return found

@@ -19,7 +19,7 @@ from unittest import mock
 from tests.simulation.cluster.loop import simulate
 from tests.simulation.cluster.world import Habits
 from tests.simulation.promises.facts import Violation, when
-from tests.simulation.promises.player import Broken, Player
+from tests.simulation.promises.player import BrokenPromiseError, Player
 from tests.simulation.promises.story import story_of
 from tests.simulation.promises.world import MixedWorld
 from tests.support.backend.services import fast_directory
@@ -40,7 +40,7 @@ def play(story):
         try:
             with mock.patch("croncord.net.http_client.call", world.internet.call):
                 await player.play()
-        except Broken as broken:
+        except BrokenPromiseError as broken:
             violation = broken.args[0]
         except AssertionError as error:
             violation = Violation("", "crash", "".join(traceback.format_exception(error)))

@@ -25,9 +25,9 @@ class Story(NamedTuple):
 
 
 def describe(it):
-    who = f"{it.account}: " if " /" in it.action else ""
+    who = f"{it.account}: " if it.is_request else ""
     given = " ".join(f"{name}={value}" for name, value in it.given.items() if value != {})
-    return f"{who}{it.action} {given}"
+    return f"{who}{it.action} {given}" + (f" for {it.lasts:g} s" if it.lasts else "")
 
 
 def story_of(seed):
@@ -52,7 +52,7 @@ def _setup(draw):
     yield from map(actions.create_token, actions.ACCOUNTS)
     yield from (actions.save_channel(it, it) for it in draw.channels)
     yield step("PUT /notifications/settings", body={"channels": draw.some_channels()})
-    yield from actions.save_secret()
+    yield actions.save_secret()
     for name in draw.names:
         yield from actions.create_job(draw, name)
 
@@ -74,7 +74,8 @@ def _events(draw, days):
         is_limited = name in actions.USERS and rng.random() < (0.9 if name == "read" else 0.25)
         account = rng.choice(["team", *actions.ACCOUNTS]) if is_limited else "admin"
         for index, it in enumerate(table[name][1](draw)):
-            yield it._replace(at=round(at + it.at, 2), account="admin" if index else account)
+            is_undo = index and name != "read"
+            yield it._replace(at=round(at + it.at, 2), account="admin" if is_undo else account)
 
 
 def _next_time(rng, last, days):

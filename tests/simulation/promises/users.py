@@ -3,7 +3,7 @@
 import json
 from urllib.parse import urlsplit
 
-from tests.simulation.promises.facts import Acknowledgment, Exchange, Start
+from tests.simulation.promises.facts import DAY, HOUR, Acknowledgment, Exchange, Start
 from tests.simulation.promises.hosts import ADMIN_TOKEN
 
 _PING_RESULTS = {"": "succeeded", "fail": "failed"}
@@ -20,7 +20,7 @@ class Users:
         world, history = self._world, self._history
         method, path = step.action.split()
         path = f"/api/v1{path.format_map(await self._path_values(step))}"
-        body = step.given.get("body") or b""
+        body = self._body(step)
         token = "" if "{key}" in step.action else self._tokens.get(step.account, {}).get("token")
         members = [it.name for it in world.nodes.values() if it.is_up] or ["n1"]
         known, began = len(history.commands), world.time
@@ -34,14 +34,20 @@ class Users:
             self._remember(step, response)
         if not 400 <= status < 500:
             self._note(step, began, is_certain=200 <= status < 300)
-        own = (text for by, _, text in history.commands[known:] if by == f"token:{step.account}")
+        own = (it.text for it in history.commands[known:] if it.by == f"token:{step.account}")
         return Exchange(
             step.account, step.action, f"{path} {body}", status, response, " ".join(own)
         )
 
+    def _body(self, step):
+        if step.action.endswith("/backfill"):
+            since, until = (self._world.instant(self._world.time - it) for it in (2 * DAY, HOUR))
+            return {"since": since.isoformat(), "until": until.isoformat()}
+        return step.given.get("body") or b""
+
     async def _path_values(self, step):
         values, job = dict(step.given), step.given.get("job")
-        if "run" in values:
+        if "{run}" in step.action:
             page = await self._world.get(f"/runs?job={job}&limit=1")
             values["run"] = page["items"][0]["id"] if page and page["items"] else "none"
         if "id" in values:
@@ -51,7 +57,11 @@ class Users:
 
     def _remember(self, step, response):
         if step.action == "POST /tokens":
-            self._tokens[step.given["body"]["name"]] = json.loads(response)
+            name = step.given["body"]["name"]
+            self._tokens[name] = json.loads(response)
+            self._history.revoked.pop(name, None)
+        elif step.action == "DELETE /tokens/{id}":
+            self._history.revoked[step.given["id"]] = self._world.time
         elif step.action == "POST /jobs/{job}/addresses":
             self._urls[step.given["job"]] = urlsplit(json.loads(response)["url"]).path.split("/")[
                 -2:

@@ -43,11 +43,14 @@ _RESPONSE_SECONDS = 20
 class Account:
     """Applies each entry as soon as any member knows that it is agreed."""
 
-    def __init__(self, listener, index=0, image=()):
-        self._applier = Applier()
-        if image:
-            self._applier.restore(index, decode_image(image))
-        self._applier.subscribe(lambda _index, *applied: listener(*applied))
+    def __init__(self, listeners, index, image):
+        self._applier, self._listeners = Applier(), listeners
+        self._applier.restore(index, decode_image(image))
+        self._applier.subscribe(self._on_applied)
+
+    def _on_applied(self, _index, command, outcome):
+        for listener in self._listeners:
+            listener(command, outcome)
 
     @property
     def state(self):
@@ -88,7 +91,8 @@ class MixedWorld(World):
         self.script_seconds = {}
         self.job_ids = {}
         """By name, that of the newest such job."""
-        self.on_applied = lambda _command, _outcome: None
+        self.listeners = []
+        """Each is called with every committed command and its outcome."""
         self.trace = []
 
     @property
@@ -183,7 +187,7 @@ class MixedWorld(World):
         call = JoinCall(request, now_ms=now_ms, token=json.loads(content)["token"])
         status, content = await self.http("POST", peer_routes.PATH, call.body, token="")
         if status != 200:
-            self.log(f"{name} cannot join: {content.decode()}")
+            self.log(f"{name} cannot join: {status}")
             return False
         worker = self.hosts[name]
         worker.store_admission(call.read(content))
@@ -226,7 +230,7 @@ class MixedWorld(World):
 
     def _start_members(self, state, *, index, rows):
         image = tuple(encode_image(state, []))
-        self.account = Account(lambda *applied: self.on_applied(*applied), index, image)
+        self.account = Account(self.listeners, index, image)
         for node in self.nodes.values():
             node.rows = dict(rows)
             node.disk.base = node.disk.synced = index
