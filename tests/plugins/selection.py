@@ -21,7 +21,7 @@ GATE_FILES = {
         batch_simulation capability_simulation cluster_bugs cluster_every_second cluster_simulation
         cluster_transcripts cluster_workflows failure_simulation raft_guarantees raft_idle
         raft_mistakes raft_roster raft_scenarios raft_simulation raft_slow_disks raft_stalled_loop
-        workflow_simulation
+        promises workflow_simulation
         data_dir_contract history_contract repair_simulation replica_contract runner_contract
     """,
     "tests/clients": "",

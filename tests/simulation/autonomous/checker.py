@@ -74,7 +74,6 @@ class Checker(Watch):
         """By host, the periods in which it could not be expected to start runs."""
         self._paused = defaultdict(list)
         self._presumed_gone = {}
-        self.checked_starts = 0
         world.account.watches.append(self)
         self._watching = [asyncio.create_task(self._watch(it)) for it in world.hosts.values()]
 
@@ -200,8 +199,8 @@ class Checker(Watch):
             for time in times_of(duty.spec, duty.since, min(duty.until, self._world.time) - delay):
                 began = starts.get((duty.job_id, duty.node, time))
                 if began is not None and time - 0.002 <= began <= time + delay:
-                    self.checked_starts += 1
-                elif not (
+                    continue
+                if not (
                     any(a <= time + delay and time <= b for a, b in self._excused[duty.node])
                     or self._was_busy(duty.job_id, time, time + delay, duty.node)
                 ):

@@ -13,8 +13,7 @@ from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.kills import RequestKill
 from tests.simulation.autonomous.checker import every
-from tests.simulation.autonomous.scene import RAN, UNREPORTED, case, run_case, tens
-from tests.simulation.autonomous.stage import JOB, on
+from tests.simulation.autonomous.scene import JOB, RAN, UNREPORTED, case, on, run_case, tens
 
 pytestmark = pytest.mark.simulation
 

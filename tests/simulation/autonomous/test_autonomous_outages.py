@@ -20,8 +20,7 @@ from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.simulation.autonomous.checker import every, time_of
-from tests.simulation.autonomous.scene import LOST, RAN, UNREPORTED, case, run_case, tens
-from tests.simulation.autonomous.stage import JOB, on
+from tests.simulation.autonomous.scene import JOB, LOST, RAN, UNREPORTED, case, on, run_case, tens
 
 pytestmark = pytest.mark.simulation
 

@@ -7,8 +7,7 @@ from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.delegations.returning import OF_REMOVED_NODES
 from croncord.state.jobs import PauseJob
 from tests.simulation.autonomous.checker import every
-from tests.simulation.autonomous.scene import LOST, RAN, case, run_case, tens
-from tests.simulation.autonomous.stage import JOB, on
+from tests.simulation.autonomous.scene import JOB, LOST, RAN, case, on, run_case, tens
 
 pytestmark = pytest.mark.simulation
 

@@ -10,8 +10,7 @@ from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.simulation.autonomous.checker import every
-from tests.simulation.autonomous.scene import LOST, RAN, case, run_case
-from tests.simulation.autonomous.stage import JOB, on
+from tests.simulation.autonomous.scene import JOB, LOST, RAN, case, on, run_case
 from tests.simulation.cluster.workload import put
 
 pytestmark = [pytest.mark.simulation, pytest.mark.heavy]

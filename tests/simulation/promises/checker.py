@@ -42,6 +42,8 @@ class Checker:
         if look is None or not history.setup.is_upgraded:
             self._deadlines = {}
             return []
+        if not history.setups_in(now - 2 * MINUTE, now)[0].is_upgraded:
+            history.listed_at_upgrade |= {it.key for it in look.problems}
         owed = list(_owed_work(history, look, now))
         unmet = dict.fromkeys(_unlisted(history, look, owed), _TEN_MINUTES)
         unmet |= dict.fromkeys(_still_listed(history, look), _TEN_MINUTES)
@@ -57,6 +59,7 @@ class Checker:
         history = self._history
         records = {it.run_id: it for it in records}
         yield from _repeated(history)
+        yield from _overlapping(history)
         yield from _untrue(history, records)
         yield from _unrecorded(history, records, now)
         yield from _not_on_time(history, now)
@@ -126,6 +129,21 @@ def _was_abandoned(history, start):
     return False
 
 
+def _overlapping(history):
+    """One host never runs a job twice at once, unless the job allows that."""
+    by_place = defaultdict(list)
+    for it in history.scripts:
+        by_place[it.job_id, it.node].append(it)
+    for first, second in (pair for it in by_place.values() for pair in pairwise(it)):
+        setups = history.setups_in(first.began - HOUR, second.began)
+        jobs = (it.jobs[first.job_id] for it in setups if first.job_id in it.jobs)
+        if second.began < first.ended and not any(it.may_overlap for it in jobs):
+            records = (history.records.get(it.run_id) for it in (first, second))
+            # Exception: a backfill runs beside the others, and a lost run is not waited for.
+            if not any(it is None or it.is_backfill or it.state == "lost" for it in records):
+                yield Violation(ONCE, "overlap", f"{_told(first)}, and {_told(second)}")
+
+
 def _untrue(history, records):
     scripts = {(it.run_id, it.attempt): it for it in history.scripts}
     for script in scripts.values():
@@ -147,8 +165,9 @@ def _untrue(history, records):
 def _may_be_unknown(history, script, record):
     # Exception: a restore goes back to its backup, and the hosts join again without their runs.
     gap = history.gap_at(script.began) or history.gap_at(script.ended)
-    if gap and not script.is_autonomous:
-        return gap.catches_up or record is None or record.reason == "restored"
+    if gap and not _is_owner_in_backup(history, script, gap):
+        is_uncertain = record is None or record.state == "lost" or record.reason == "restored"
+        return is_uncertain or gap.catches_up
     # Exception: it has run on a removed host, which has not come back with its disk.
     is_removed = any(node == script.node and at < script.ended for node, at in history.removals)
     is_wiped = any(node == script.node and at > script.began for node, at in history.wipes)
@@ -159,6 +178,11 @@ def _may_be_unknown(history, script, record):
     losses += [(script.node, it.at) for it in history.restores]
     is_lost = any(node == script.node and at >= script.began for node, at in losses)
     return is_lost and record is not None and record.state == "lost"
+
+
+def _is_owner_in_backup(history, script, restore):
+    job = history.setups_in(restore.backup_at, restore.backup_at)[0].jobs.get(script.job_id)
+    return script.is_autonomous and job is not None and script.node in job.owners
 
 
 def _unrecorded(history, records, now):
@@ -376,6 +400,9 @@ def _is_for(channel, history, problem, owed, now):
         return False
     # Exception: the user who has deleted an adopted job, or removed its node, was warned then.
     if problem.key.endswith("/unowned"):
+        return False
+    # Exception: an upgrade pages for no job that has had no node before. Its misses do.
+    if problem.kind == "no_node" and problem.key in history.listed_at_upgrade:
         return False
     if job is None:
         return channel in setup.default_channels and problem.key != f"channel/{channel}"

@@ -6,24 +6,26 @@ from typing import NamedTuple
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 
+_NIGHT, _DAILY = 3 * HOUR, range(7)
 SCHEDULES = {
-    "0 3 * * *": (3 * HOUR, range(7)),
-    "2 3 * * *": (3 * HOUR + 2 * MINUTE, range(7)),
-    "0 15 * * *": (15 * HOUR, range(7)),
-    "0 3 * * mon,thu": (3 * HOUR, (0, 3)),
+    "0 3 * * *": ((_NIGHT,), _DAILY),
+    "2 3 * * *": ((_NIGHT + 2 * MINUTE,), _DAILY),
+    "0 15 * * *": ((15 * HOUR,), _DAILY),
+    "0 3 * * mon,thu": ((_NIGHT,), (0, 3)),
+    "0-24/6 0 3 * * *": (range(_NIGHT, _NIGHT + 25, 6), _DAILY),
 }
-"""Each with its time of day and its days. The first day is a Monday."""
+"""Each with its times of day and its days. The first day is a Monday."""
 
 
 def times_of(schedules, after: float, until: float) -> list[int]:
-    return sorted(
-        {
-            day * DAY + time
-            for time, weekdays in (SCHEDULES[it] for it in schedules if it in SCHEDULES)
-            for day in range(int(after // DAY), int(until // DAY) + 1)
-            if day % 7 in weekdays and after < day * DAY + time <= until
-        }
-    )
+    found = {
+        day * DAY + time
+        for times, weekdays in (SCHEDULES[it] for it in schedules if it in SCHEDULES)
+        for day in range(int(after // DAY), int(until // DAY) + 1)
+        for time in times
+        if day % 7 in weekdays
+    }
+    return sorted(it for it in found if after < it <= until)
 
 
 def when(time: float) -> str:
@@ -51,6 +53,7 @@ class Job:
     channels: tuple[str, ...]
     after_failures: int
     expected_within: int | None
+    may_overlap: bool
     is_heartbeat: bool
     is_every_node: bool
     placement: object
@@ -180,6 +183,7 @@ class History:
         """By host, all that has arrived over TCP."""
         self.revoked: dict[str, float] = {}
         """By account, when its token was revoked."""
+        self.listed_at_upgrade: set[str] = set()
         self.acknowledgments: list[Acknowledgment] = []
         self.resumptions: list[tuple[str, float]] = []
         """Each request that may have resumed a job."""

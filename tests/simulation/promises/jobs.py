@@ -3,6 +3,7 @@
 from tests.simulation.promises.facts import DAY, HOUR
 
 NIGHTLY, LATER, AFTERNOON, TWICE_A_WEEK = "0 3 * * *", "2 3 * * *", "0 15 * * *", "0 3 * * mon,thu"
+FREQUENT = "0-24/6 0 3 * * *"
 CHANNELS = ("chat-1", "chat-2", "pager-1", "pager-2", "hook-1", "alerts-1")
 CRON_JOB, CRON_HOST = "b-sync", "w1"
 CRON_LINE = f"{NIGHTLY} root sync"
@@ -17,7 +18,8 @@ def nodes_for(name):
 
 
 def schedule(rng):
-    return rng.choice([[NIGHTLY], [NIGHTLY], [TWICE_A_WEEK], [NIGHTLY, LATER]])
+    options = [NIGHTLY], [TWICE_A_WEEK], [NIGHTLY, LATER], [FREQUENT]
+    return rng.choices(options, weights=(9, 5, 4, 1))[0]
 
 
 def misfire(rng):

@@ -130,6 +130,7 @@ def _job_of(world, job):
         channels=spec.notify.channels,
         after_failures=spec.notify.after_failures,
         expected_within=spec.expect_within_seconds,
+        may_overlap=spec.overlap == "allow",
         is_heartbeat=spec.heartbeat,
         is_every_node=spec.target.every_node,
         placement=(spec.target.nodes, spec.target.every_node, spec.autonomous),

@@ -85,7 +85,7 @@ def _next_time(rng, last, days):
         [
             last + rng.uniform(0, 5),
             last + rng.uniform(0, 20 * MINUTE),
-            rng.choice(nights) + rng.uniform(-2, 1),
+            rng.choice(nights) + rng.choice([0, 0, 6, 12]) + rng.uniform(-2, 1),
             rng.choice(nights) + rng.uniform(-3 * HOUR + 2 * MINUTE, HOUR),
             rng.uniform(MINUTE, days * DAY),
         ]

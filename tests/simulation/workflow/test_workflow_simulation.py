@@ -120,7 +120,7 @@ def imports_of(module: str) -> Iterator[str]:
 
 def test_the_checkers_do_not_import_the_product():
     """Not even through another module of the simulation."""
-    own = [f"tests.simulation.{it}.checker" for it in ("workflow", "batch", "failures")]
+    own = [f"tests.simulation.{it}.checker" for it in ("workflow", "batch", "failures", "promises")]
     for module in own:  # grows with each module that is found
         for name in imports_of(module):
             if not name.startswith("tests.simulation."):
