@@ -37,12 +37,14 @@ class Checker:
 
     def after_look(self, now, look):
         history = self._history
+        for node in look.in_contact if look else ():
+            history.contacts[node].append(now)
         # Exception: nothing is listed or sent without a quorum, and an older feature level
         # has the faults of its release. The time counts from their end.
         if look is None or not history.setup.is_upgraded:
             self._deadlines = {}
             return []
-        if not history.setups_in(now - 2 * MINUTE, now)[0].is_upgraded:
+        if not history.setup_at(now - 2 * MINUTE).is_upgraded:
             history.listed_at_upgrade |= {it.key for it in look.problems}
         owed = list(_owed_work(history, look, now))
         unmet = dict.fromkeys(_unlisted(history, look, owed), _TEN_MINUTES)
@@ -72,7 +74,8 @@ class Checker:
             successes = [it.ended for it in _successes(history, job_id)]
             since, limit = self._late.get(job_id, (0, None))
             was_late = limit and limit == job.expected_within and not history.gap_at(since)
-            if not was_late or any(it > since - _MARGIN for it in successes):
+            # A host that was cut off can report an earlier success.
+            if not was_late or any(it > since - limit for it in successes):
                 self._late.pop(job_id, None)
             if job_id in listed:
                 self._late.setdefault(job_id, (now, job.expected_within))
@@ -120,6 +123,11 @@ def _was_abandoned(history, start):
         return False
     if any(job == start.job for job, _ in history.reclaims):
         return True
+    for it in history.restores:
+        is_absent = start.began <= it.at or start.node in history.setup_at(start.began).awaited
+        if start.began > it.backup_at and is_absent:
+            if not _is_delegated_in_backup(history, start, it):
+                return True
     departures = [at for node, at in history.removals if node == start.node]
     departures += [it.backup_at for it in history.restores]
     for at in departures:
@@ -163,25 +171,28 @@ def _untrue(history, records):
 
 
 def _may_be_unknown(history, script, record):
-    # Exception: a restore goes back to its backup, and the hosts join again without their runs.
-    gap = history.gap_at(script.began) or history.gap_at(script.ended)
-    if gap and not _is_owner_in_backup(history, script, gap):
-        is_uncertain = record is None or record.state == "lost" or record.reason == "restored"
-        return is_uncertain or gap.catches_up
-    # Exception: it has run on a removed host, which has not come back with its disk.
-    is_removed = any(node == script.node and at < script.ended for node, at in history.removals)
-    is_wiped = any(node == script.node and at > script.began for node, at in history.wipes)
-    if _was_abandoned(history, script) or (is_removed and is_wiped):
+    is_lost = record is not None and record.state == "lost"
+    # Exception: a restore goes back to its backup. Only hosts report what it has delegated to them.
+    if gap := history.gap_at(script.began) or history.gap_at(script.ended):
+        is_uncertain = record is None or record.reason == "restored" or gap.catches_up
+        if is_lost or (is_uncertain and not _is_delegated_in_backup(history, script, gap)):
+            return True
+    if _was_abandoned(history, script):
         return True
-    # Exception: the only evidence was destroyed. The record must say that it is unknown.
-    losses = [*history.power_cuts, *history.wipes, *history.removals]
-    losses += [(script.node, it.at) for it in history.restores]
-    is_lost = any(node == script.node and at >= script.began for node, at in losses)
-    return is_lost and record is not None and record.state == "lost"
+    # Exception: the only evidence was destroyed before the host could report it.
+    contacts = (it for it in history.contacts[script.node] if it > script.ended + _STARTUP)
+    unreported = script.began, min(contacts, default=math.inf)
+
+    def happened(events):
+        return any(it == script.node and unreported[0] <= at <= unreported[1] for it, at in events)
+
+    if happened(history.wipes) and any(it == script.node for it, _ in history.removals):
+        return True  # the cluster has not waited for a removed host
+    return is_lost and happened([*history.losses, *history.wipes, *history.removals])
 
 
-def _is_owner_in_backup(history, script, restore):
-    job = history.setups_in(restore.backup_at, restore.backup_at)[0].jobs.get(script.job_id)
+def _is_delegated_in_backup(history, script, restore):
+    job = history.setup_at(restore.backup_at).jobs.get(script.job_id)
     return script.is_autonomous and job is not None and script.node in job.owners
 
 
@@ -309,7 +320,7 @@ def _owed_work(history, look, now):
 
 def _is_given_up(history, setback, now):
     if setback.node and any(
-        node == setback.node and at > setback.at for node, at in history.removals
+        node == setback.node and at > setback.at - _MARGIN for node, at in history.removals
     ):
         return True
     for it in history.acknowledgments:

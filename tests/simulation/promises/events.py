@@ -64,7 +64,7 @@ class Events:
 
     async def power_cut(self, host):
         self._world.hosts[host].power_cut()
-        self._history.power_cuts.append((host, self._world.time))
+        self._history.losses.append((host, self._world.time))
         return await self.crash(host)
 
     async def lose_history(self, host):
@@ -141,6 +141,7 @@ class Events:
             self._history.wipes.append((host, world.time))
         for _ in range(_JOIN_TRIES):
             if await world.join(host, jobs.WORKERS[host]):
+                self._history.losses.append((host, world.time))
                 break
             await asyncio.sleep(_NOTICE_SECONDS)
         end()
@@ -156,8 +157,7 @@ class Events:
         backup_at = world.seconds(self._backup[0])
         for name in world.nodes:
             self._disturb(name)()
-            if not on_same_hosts:
-                history.wipes.append((name, world.time))
+            (history.losses if on_same_hosts else history.wipes).append((name, world.time))
         rows = world.restore(self._backup, on_same_hosts=on_same_hosts, catch_up=catch_up)
         history.restores.append(Restore(backup_at, world.time, on_same_hosts, catch_up))
         self._observer.after_restore(rows)

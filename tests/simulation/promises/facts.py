@@ -190,7 +190,10 @@ class History:
         self.restores: list[Restore] = []
         self.disturbances: dict[str, list[list[float]]] = defaultdict(list)
         """By host, when its daemon was stopped, or had a full disk or a wrong clock."""
-        self.power_cuts: list[tuple[str, float]] = []
+        self.contacts: dict[str, list[float]] = defaultdict(list)
+        """By host, the quiet moments at which it could report."""
+        self.losses: list[tuple[str, float]] = []
+        """When a host has lost its active runs, in a power cut or by joining again."""
         self.wipes: list[tuple[str, float]] = []
         self.removals: list[tuple[str, float]] = []
         self.reclaims: list[tuple[str, float]] = []
@@ -203,9 +206,11 @@ class History:
     def starts(self) -> list[Start]:
         return self.scripts + self.elsewhere
 
+    def setup_at(self, time: float) -> Setup:
+        return next(setup for at, setup in reversed(self.setups) if at <= max(time, 0))
+
     def setups_in(self, after: float, until: float) -> list[Setup]:
-        first = next(setup for at, setup in reversed(self.setups) if at <= max(after, 0))
-        return [first, *(setup for at, setup in self.setups if after < at <= until)]
+        return [self.setup_at(after), *(it for at, it in self.setups if after < at <= until)]
 
     def gap_at(self, time: float) -> Restore | None:
         """Return the last restore whose backup knows nothing of that time."""

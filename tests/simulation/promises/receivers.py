@@ -57,21 +57,26 @@ class Pager(Receiver):
 
 
 class Webhook(Receiver):
+    def subject(self, key):
+        """An adopted entry without a job is known only by its node."""
+        return super().subject(key).partition(":")[0]
+
     def take(self, body):
-        event, outage = body["event"], body.get("outage")
-        if event not in _ALERTS | _ENDS or (event == "node_up" and outage["still_down"]):
-            return
-        if outage:
-            subject = f"nodes/{outage['id']}"
-        elif event.startswith("cluster_"):
-            subject = body["problem_key"]
-        elif event in ("delayed", "on_time"):
-            subject = "delay"
-        else:
-            subject = (
-                f"{'adoption' if event.startswith('adoption_') else 'job'}/{body['job']['id']}"
-            )
-        self._note(subject, is_open=event in _ALERTS)
+        event = body["event"]
+        is_partial_end = event == "node_up" and body["outage"]["still_down"]
+        if event in _ALERTS | _ENDS and not is_partial_end:
+            self._note(_subject_of_event(body), is_open=event in _ALERTS)
+
+
+def _subject_of_event(body):
+    event, job = body["event"], body["job"]
+    if event.startswith("node_"):
+        return f"nodes/{body['outage']['id']}"
+    if event.startswith("cluster_"):
+        return body["problem_key"]
+    if event.startswith("adoption_"):
+        return f"adoption/{job['id'] if job else body['node']}"
+    return f"job/{job['id']}" if job else "delay"
 
 
 class Chat(Receiver):
@@ -100,14 +105,14 @@ class Alertmanager(Receiver):
     def open(self):
         now, jobs = self._world.instant(), self._world.job_ids
         firing = (dict(labels) for labels, end in self._ends.items() if end > now)
-        return dict.fromkeys(filter(None, (_subject_of(it, jobs) for it in firing)), 0)
+        return dict.fromkeys(filter(None, (_subject_of_alert(it, jobs) for it in firing)), 0)
 
     def take(self, alerts):
         for it in alerts:
             self._ends[frozenset(it["labels"].items())] = datetime.fromisoformat(it["endsAt"])
 
 
-def _subject_of(labels, job_ids):
+def _subject_of_alert(labels, job_ids):
     name = labels["alertname"]
     if name in _JOB_ALERTS:
         return f"job/{job_ids.get(labels['job_name'])}"

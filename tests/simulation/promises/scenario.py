@@ -32,13 +32,28 @@ class Result(NamedTuple):
     trace: list[str]
 
 
+class _Bugs(logging.Handler):
+    """Collects the exceptions that the product logs and survives."""
+
+    def __init__(self, world):
+        super().__init__(logging.ERROR)
+        self._world = world
+
+    def emit(self, record):
+        if record.exc_info and not self._world.is_over:
+            self._world.broken.append((record.getMessage(), record.exc_info[1]))
+
+
 def play(story):
     async def judged(directory):
         habits = Habits(snapshot_entries=150)
         world = MixedWorld(story.seed, story.members, habits=habits, directory=directory)
         player, violation = Player(world, story), None
         try:
-            with mock.patch("croncord.net.http_client.call", world.internet.call):
+            with (
+                mock.patch("croncord.net.http_client.call", world.internet.call),
+                mock.patch.object(logging.getLogger("croncord"), "handlers", [_Bugs(world)]),
+            ):
                 await player.play()
         except BrokenPromiseError as broken:
             violation = broken.args[0]
