@@ -412,8 +412,10 @@ def _is_for(channel, history, problem, owed, now):
     # Exception: the user who has deleted an adopted job, or removed its node, was warned then.
     if problem.key.endswith("/unowned"):
         return False
-    # Exception: an upgrade pages for no job that has had no node before. Its misses do.
-    if problem.kind == "no_node" and problem.key in history.listed_at_upgrade:
+    # Exception: an upgrade does not page for a job that had no node before; its misses do.
+    # Nor can it know of a chat's new URL, which gets such problems with the next reminder.
+    is_excused = problem.kind == "no_node" or _has_moved_before_upgrade(history, channel)
+    if is_excused and problem.key in history.listed_at_upgrade:
         return False
     if job is None:
         return channel in setup.default_channels and problem.key != f"channel/{channel}"
@@ -428,6 +430,11 @@ def _is_for(channel, history, problem, owed, now):
     return channel in (
         job.channels or setup.channels_by_tag.get(job.name[0]) or setup.default_channels
     )
+
+
+def _has_moved_before_upgrade(history, channel):
+    hosts = {it.receivers.get(channel) for _, it in history.setups if not it.is_upgraded}
+    return channel.startswith("chat") and len(hosts - {None}) > 1
 
 
 def _is_named_by_outage(setup, receiver, problem, owed):

@@ -301,8 +301,8 @@ class WorkerHost(HostWithFiles):
 
     def _leave(self, _notice):
         self.world.log(f"{self.name} leaves the cluster, and exits")
-        link, files = self.attachment, self.files()
-        if link.link and not any(it.has_backlog for it in link.state.delegations.values()):
+        files = self.files()
+        if self.attachment.has_reported_all():
             files.delete_delegations()
         files.leave(name=self.name, at=self.machine.now())
         self._follow_files()

@@ -21,7 +21,7 @@ _AFTER_SKIP = 1.1
 """Each of the product's loops has its turn within a second."""
 _AFTER_ACTIVITY = 0.6
 _AFTER_FAULT = 12
-_AFTER_REPAIR = 8
+_BEFORE_REPAIR, _AFTER_REPAIR = 2, 8
 _BEFORE_SCHEDULED, _AFTER_SCHEDULED = 3.0, 1.5
 _AT_MOST = 10 * MINUTE
 
@@ -88,7 +88,10 @@ class Player:
             return
         self.counts[step.action] += 1
         if repair := await getattr(self._events, step.action)(**step.given):
-            self._plan(self._world.time + step.lasts, self._repair, step, repair)
+            end = self._world.time + step.lasts
+            # After a long skip, every retry would be due, and so come just after the repair.
+            self._plan(end - _BEFORE_REPAIR, asyncio.sleep, 0)
+            self._plan(end, self._repair, step, repair)
         if step.action not in Events.UNNOTICED:
             self._stay_awake(min(step.lasts, _AFTER_FAULT) or _AFTER_REPAIR)
         if step.action in Events.WITHOUT_SKIPS:

@@ -31,9 +31,9 @@ def a_down_node_hides_runs_of_other_nodes(patch) -> None:
     def one_group(state, problem, problems, _node_alert, now) -> str:
         return NODES if problem.kind == NODES else group(state, problem, problems, None, now)
 
-    def waits_for_any_node(self, row) -> bool:
+    def waits_for_any_node(self, row, now) -> bool:
         is_news = row.problem.key.startswith((f"{NODES}/", "deadline/"))
-        return (self.has_known_node and not is_news) or can_wait(self, row)
+        return (self.has_known_node and not is_news) or can_wait(self, row, now)
 
     patch(findings, "_group", one_group)
     patch(timing._Group, "_can_wait", waits_for_any_node)
