@@ -176,7 +176,9 @@ class NodeHandover:
     async def _check(self, adoptions: Sequence[Adoption]) -> None:
         services = self._services
         self._check_at = services.clock.monotonic() + CHECK_SECONDS
-        node = services.replica.state.nodes[self._node]
+        node = services.replica.state.nodes.get(self._node)
+        if node is None:  # it was removed while the step waited for the latest state
+            return
         retargeted = tuple(it.job_id for it in adoptions if self._steps(it).is_retargeted())
         jobs = (services.replica.state.jobs.get(it.key) for it in adoptions)
         names = tuple((it.id, it.spec.name) for it in jobs if it)

@@ -439,3 +439,11 @@ async def test_the_members_loop_finishes_a_move(host):
     loop.cancel()
     await asyncio.wait([loop])
     assert await host.states() == ["adopted"]
+
+
+async def test_the_check_of_a_node_that_has_just_been_removed_does_nothing(adopted):
+    adopted.restart()
+    await adopted.backend.do(RemoveNode(at=adopted.clock.now(), name="n1", force=True))
+    scans = adopted.scans
+    await adopted.step()
+    assert adopted.scans == scans
