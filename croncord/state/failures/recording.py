@@ -464,7 +464,10 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
 def settle_silence(
     state: ClusterState, job_id: str, target: str, reported: Collection[datetime], at: datetime
 ) -> None:
-    """Follow a report or the end of a delegation. A time that stays lost is an ordinary failure."""
+    """Follow a report or the end of a delegation.
+
+    A time that stays lost is an ordinary failure, unless a later run has done its work meanwhile.
+    """
     if job_id not in state.failures.silent_counts:
         return
     for failure in state.failures.of_job(job_id, f"{target}/"):
@@ -479,7 +482,7 @@ def settle_silence(
         if owner is not None and owner.reported_until < last <= at + AHEAD:
             silence = replace(failure.silence, since=owner.reported_until)
             store(state, replace(failure, count=count, silence=silence))
-        else:
+        elif not (state.has(Rule.RETURNING_HOSTS) and _is_done_since(state, failure)):
             _open(state, replace(failure, count=count, silence=None), at)
 
 
@@ -499,19 +502,19 @@ def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
     if is_member or (run.group and run.rerun_of):  # a continued group starts the steps itself
         return
     for step in HELD_STEPS.of(state).pop(run.group or run.id, ()):
-        if step.job_id in state.jobs and not _is_step_done(state, step):
+        if step.job_id in state.jobs and not _is_done_since(state, step):
             _open(state, step, at)
             notify_owed_step(state, step, at)
 
 
-def _is_step_done(state: ClusterState, step: OpenFailure) -> bool:
-    last = state.result_of(step.job_id).conclusive.get(step.work.node)
+def _is_done_since(state: ClusterState, failure: OpenFailure) -> bool:
+    last = state.result_of(failure.job_id).conclusive.get(failure.work.node)
     if last is None or status(last).job != "success":
         return False
-    is_plain = not step.work.has_inputs and step.work.date is None
+    is_plain = not failure.work.has_inputs and failure.work.date is None
     # A success in the same workflow run can be from before the lost run, if that is a rerun.
-    is_repeated = last.flow == step.run.flow and last.decided_at >= step.run.decided_at
-    return is_repeated or (is_plain and last.order > step.run.order)
+    is_repeated = last.flow == failure.run.flow and last.decided_at >= failure.run.decided_at
+    return is_repeated or (is_plain and last.order > failure.run.order)
 
 
 def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure]) -> None:

@@ -230,6 +230,27 @@ def test_an_autonomous_job_stays_with_its_node_until_that_has_joined(name, catch
     assert (owner.disk, owner.terms.first_due, owner.terms.is_recalled) == ("new", at(420), False)
 
 
+def test_a_time_that_stays_lost_is_no_failure_if_a_later_run_has_succeeded():
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("w1", disk="old", level=LEVEL)))
+    job = cluster.add_job(autonomous=True, target=Target(nodes=("w1",)), overlap="allow")
+    cluster.run_until(at(70))
+    cluster.state, *_ = restored(cluster)
+    cluster.now, cluster.term = at(380), 9
+    cluster.do(PutNode(at=cluster.now, node=node("w1", disk="new", level=LEVEL)))
+    cluster.trigger(job)
+    cluster.decide()
+    cluster.finish(*cluster.claim_all())
+    assert [bool(it.silence) for it in cluster.state.failures.values()] == [True]
+
+    terms = cluster.state.delegations.of_job(job.id)["w1"].terms
+    nothing = JobReport(
+        job_id=job.id, delegation=terms.id, job_version=1, until=cluster.now, is_final=True
+    )
+    cluster.do(ReportRuns(at=cluster.now, node="w1", instance="", member="n1", reports=(nothing,)))
+    assert not cluster.state.failures
+
+
 def test_only_the_delegated_times_of_an_every_node_job_are_lost():
     cluster = Cluster("n1")
     cluster.do(PutNode(at=NOON, node=node("n1", level=LEVEL)))
