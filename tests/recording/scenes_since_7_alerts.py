@@ -141,3 +141,15 @@ def a_step_that_a_pause_has_skipped_is_a_failure_until_a_success() -> Scene:
     cluster.finish(cluster.start(cluster.run(step)))
     assert not cluster.state.failures
     return cluster
+
+
+@scene
+def a_rejected_notification_waits_at_most_eight_minutes() -> Scene:
+    cluster = listened("program")
+    cluster.finish(cluster.start(cluster.run(cluster.job("load"))), RunState.FAILED)
+    (delivery_id,) = cluster.state.deliveries
+    rejection = DeliveryResult(delivery_id=delivery_id, at=cluster.now, error="400", reached=True)
+    for _ in range(8):
+        cluster.do(RecordDeliveries, results=(rejection,))
+    assert (cluster.state.deliveries[delivery_id].next_at - cluster.now).total_seconds() == 480
+    return cluster

@@ -33,6 +33,8 @@ _FIRST_DELAY_SECONDS = 15.0
 _DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
 """Maximum retry delay, by whether the channel responded (with a rejection)."""
 LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
+PROMPT_RETRY = timedelta(minutes=8)
+"""The limit with `Rule.PROMPT_RETRIES`. A repaired channel gets its alerts within ten minutes."""
 UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
 """The delays before another copy of an email that was transmitted but not confirmed."""
 UNCONFIRMED_MAX = len(UNCONFIRMED_DELAYS) + 1

@@ -20,6 +20,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.domain.notifications.routing import (
     KEPT_FOR,
+    PROMPT_RETRY,
     TRIES_MIN,
     UNCONFIRMED_DELAYS,
     UNCONFIRMED_MAX,
@@ -256,4 +257,6 @@ def _retry_failed(
         next_at = at
     else:
         next_at = next_try(at, delivery.tries, reached=result.reached)
+    if state.has(Rule.PROMPT_RETRIES):
+        next_at = min(next_at, at + PROMPT_RETRY)
     state.deliveries[delivery.id] = msgspec.structs.replace(delivery, next_at=next_at)

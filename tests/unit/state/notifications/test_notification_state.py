@@ -189,6 +189,14 @@ def test_what_failed_waits_longer_each_time_and_every_attempt_is_kept():
     assert [bool(attempt.error) for attempt in done.attempts] == [True, True, True, False]
 
 
+def test_a_rejected_notification_is_tried_again_within_ten_minutes():
+    cluster = cluster_with()
+    ends(cluster, cluster.add_job("job", "@manual"), "failed")
+    for _ in range(12):
+        record(cluster, waiting(cluster)[0], error="answered 400", reached=True)
+    assert waiting(cluster)[0].next_at == cluster.now + timedelta(minutes=8)
+
+
 def test_an_undelivered_notification_waits_for_its_channel_only():
     cluster = cluster_with()
     ends(cluster, cluster.add_job("job", "@manual"), "failed")
