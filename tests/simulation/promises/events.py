@@ -159,7 +159,7 @@ class Events:
             self._disturb(name)()
             (history.losses if on_same_hosts else history.wipes).append((name, world.time))
         rows = world.restore(self._backup, on_same_hosts=on_same_hosts, catch_up=catch_up)
-        history.restores.append(Restore(backup_at, world.time, on_same_hosts, catch_up))
+        history.restores.append(Restore(backup_at, world.time, catch_up))
         self._observer.after_restore(rows)
 
     # A worker in the wrong hands

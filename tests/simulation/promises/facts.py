@@ -1,10 +1,15 @@
 """What the checker is told, as plain data. Times are seconds since the first midnight."""
 
+import math
 from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
+MARGIN = 5
+"""A change this close to a scheduled time may or may not apply to it."""
+RESPONSE_SECONDS = 20
+"""How long a user waits for a response."""
 
 _NIGHT, _DAILY = 3 * HOUR, range(7)
 SCHEDULES = {
@@ -41,7 +46,7 @@ class Violation(NamedTuple):
 
 @dataclass(frozen=True)
 class Job:
-    """What users have asked for. A name begins with the job's only tag."""
+    """What users have asked for."""
 
     name: str
     schedules: tuple[str, ...]
@@ -65,12 +70,15 @@ class Job:
     owners: frozenset[str]
     """The nodes that have confirmed that they start it themselves."""
 
+    @property
+    def tag(self) -> str:
+        return self.name.partition("-")[0]
+
 
 @dataclass(frozen=True)
 class Setup:
     jobs: dict[str, Job] = field(default_factory=dict)
     """By ID."""
-    nodes: frozenset[str] = frozenset()
     awaited: frozenset[str] = frozenset()
     """The nodes that have not joined again since a restore."""
     paused_until: float = 0
@@ -97,6 +105,10 @@ class Start(NamedTuple):
     result: str
     """`succeeded`, `failed`, `timed_out`, `killed`, or `lost` in a power cut."""
     is_autonomous: bool = False
+
+    def __str__(self):
+        by = "the script" if self.job_id else "cron's"
+        return f"{by} {self.job} on {self.node} at {when(self.began)} ({self.result})"
 
 
 class Record(NamedTuple):
@@ -165,8 +177,11 @@ class Acknowledgment(NamedTuple):
 class Restore(NamedTuple):
     backup_at: float
     at: float
-    keeps_history: bool
     catches_up: bool
+
+    def covers(self, time: float) -> bool:
+        """Whether its backup knows nothing of that time. A commit takes a moment."""
+        return self.backup_at - 1 <= time <= self.at
 
 
 class History:
@@ -212,8 +227,17 @@ class History:
     def setups_in(self, after: float, until: float) -> list[Setup]:
         return [self.setup_at(after), *(it for at, it in self.setups if after < at <= until)]
 
+    def versions_of(self, job_id: str, after: float, until: float) -> list[Job]:
+        return [it.jobs[job_id] for it in self.setups_in(after, until) if job_id in it.jobs]
+
+    def successes(self, job_id: str) -> list[Start]:
+        return [it for it in self.starts if it.job_id == job_id and it.result == "succeeded"]
+
     def gap_at(self, time: float) -> Restore | None:
-        """Return the last restore whose backup knows nothing of that time."""
-        return next(
-            (it for it in reversed(self.restores) if it.backup_at - 1 <= time <= it.at), None
-        )
+        return next((it for it in reversed(self.restores) if it.covers(time)), None)
+
+    def absence(self, node: str, time: float) -> tuple[float, float]:
+        """Return the host's last contact before that time, and its first one after it."""
+        before = (it for it in self.contacts[node] if it < time)
+        after = (it for it in self.contacts[node] if it > time)
+        return max(before, default=0), min(after, default=math.inf)

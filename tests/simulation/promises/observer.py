@@ -13,7 +13,16 @@ from croncord.state.cluster.awaited import awaited_node
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import CLUSTER, pause_details
 from tests.simulation.promises import jobs
-from tests.simulation.promises.facts import Command, Job, Look, Problem, Record, Setup, Start
+from tests.simulation.promises.facts import (
+    MINUTE,
+    Command,
+    Job,
+    Look,
+    Problem,
+    Record,
+    Setup,
+    Start,
+)
 
 _SCHEDULED = ("schedule", "catch_up", "every_node")
 _FAILURE_LISTS = ("/failures?acknowledged=false", "/failures?acknowledged=true")
@@ -52,6 +61,10 @@ class Observer:
         world, history = self._world, self._history
         look = await self._read() if world.has_quorum() else None
         history.scripts = [_start_of(world, it) for it in world.witnesses]
+        for node in look.in_contact if look else ():
+            history.contacts[node].append(world.time)
+        if look and not history.setup_at(world.time - 2 * MINUTE).is_upgraded:
+            history.listed_at_upgrade = {it.key for it in look.problems}
         listed = look and sorted(it.key + "*" * it.is_acknowledged for it in look.problems)
         if listed != self._listed:
             world.log(f"listed: {listed}")
@@ -105,7 +118,6 @@ def _setup_of(world):
     rule = state.notify_rule
     return Setup(
         jobs={it.id: _job_of(world, it) for it in state.jobs.values()},
-        nodes=frozenset(state.nodes),
         awaited=frozenset(it for it in world.hosts if awaited_node(state, it)),
         paused_until=world.seconds(pause_details(state, CLUSTER).until) if state.paused else 0,
         default_channels=rule.channels,

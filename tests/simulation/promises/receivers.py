@@ -35,16 +35,12 @@ class Receiver:
         kind, _, job_id = key.partition("/")
         return f"job/{job_id}" if kind in _PROBLEMS_OF_RUNS else key
 
-    def dismiss(self, subject):
-        """A user closes it by hand."""
-        self._open.pop(subject, None)
-
     def _note(self, subject, *, is_open):
         self._world.log(f"{self._host}: {subject} {'is open' if is_open else 'has ended'}")
         if is_open:
             self._open[subject] = self._world.time
         else:
-            self.dismiss(subject)
+            self._open.pop(subject, None)
 
 
 class Pager(Receiver):

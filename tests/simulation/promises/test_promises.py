@@ -10,7 +10,10 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.cluster import worker_sessions
 from croncord.state.notifications import incidents
 from tests.plugins.selection import sweep
-from tests.simulation.promises.checker import LISTED, NOTIFIED, ONCE, RIGHTS
+from tests.simulation.promises.checker.listed import LISTED
+from tests.simulation.promises.checker.notified import NOTIFIED
+from tests.simulation.promises.checker.once import ONCE
+from tests.simulation.promises.checker.rights import RIGHTS
 from tests.simulation.promises.reverted_fixes import REVERTED
 from tests.simulation.promises.scenario import explain, play, shortened
 from tests.simulation.promises.story import story_of

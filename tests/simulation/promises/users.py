@@ -28,6 +28,7 @@ class Users:
             method, path, body, token=token, member=world.rng.choice(members)
         )
         response = content.decode()
+        assert status != 500, f"{method} {path}: {response}"
         if not 200 <= status < 300:
             world.log(f"  refused: {status} {json.loads(response or '{}').get('detail', '')}")
         if 200 <= status < 300:

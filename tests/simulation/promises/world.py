@@ -31,13 +31,12 @@ from tests.simulation.cluster.machine import later_than
 from tests.simulation.cluster.tcp import Tcp
 from tests.simulation.cluster.world import World
 from tests.simulation.promises.clocks import Calendar
-from tests.simulation.promises.facts import when
+from tests.simulation.promises.facts import RESPONSE_SECONDS, when
 from tests.simulation.promises.hosts import ADMIN_TOKEN, MemberHost, WorkerHost
 from tests.simulation.promises.receivers import Internet
 
 MONDAY = datetime(2026, 11, 2, tzinfo=UTC)
 NO_RESPONSE = 0
-_RESPONSE_SECONDS = 20
 
 
 class Account:
@@ -145,7 +144,7 @@ class MixedWorld(World):
             reader, writer = await asyncio.open_connection(name, 80)
             try:
                 writer.write("\r\n".join([*lines, "", ""]).encode() + data)
-                async with asyncio.timeout(_RESPONSE_SECONDS):
+                async with asyncio.timeout(RESPONSE_SECONDS):
                     response = await reader.read()
             finally:
                 writer.close()

@@ -110,7 +110,8 @@ def test_a_seed_always_gives_the_same_report():
 
 
 def imports_of(module: str) -> Iterator[str]:
-    path = ROOT / f"{module.replace('.', '/')}.py"
+    path = ROOT / module.replace(".", "/")
+    path = path / "__init__.py" if path.is_dir() else path.with_suffix(".py")
     for node in ast.walk(ast.parse(path.read_text())):
         if isinstance(node, ast.ImportFrom):
             yield node.module
@@ -120,7 +121,9 @@ def imports_of(module: str) -> Iterator[str]:
 
 def test_the_checkers_do_not_import_the_product():
     """Not even through another module of the simulation."""
-    own = [f"tests.simulation.{it}.checker" for it in ("workflow", "batch", "failures", "promises")]
+    own = [f"tests.simulation.{it}.checker" for it in ("workflow", "batch", "failures")]
+    promises = (ROOT / "tests/simulation/promises/checker").glob("*.py")
+    own += [f"tests.simulation.promises.checker.{it.stem}" for it in promises]
     for module in own:  # grows with each module that is found
         for name in imports_of(module):
             if not name.startswith("tests.simulation."):
