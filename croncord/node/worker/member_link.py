@@ -101,6 +101,7 @@ class MemberLink:
             raise OutcomeUnknown(f"{self.url} is not responding: {os_error_text(error)}") from error
         finally:
             self._waiting.pop(number, None)
+            waiting.cancel()  # if sending has failed too, asyncio would log its unread error
         if answer.failure is not None:
             raise error_of(answer.failure)
         return msgspec.msgpack.decode(answer.value, type=kind)
