@@ -19,7 +19,8 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 CHANNELS_MAX = 200
 
 
-def _destination(channel: Channel) -> tuple[object, ...]:
+def destination(channel: Channel) -> tuple[object, ...]:
+    """Return what decides who receives the channel's messages."""
     return channel.kind, channel.sealed, channel.to, channel.command, channel.chat
 
 
@@ -63,7 +64,7 @@ class PutChannel(Command[Channel], frozen=True, kw_only=True, tag="PutChannel"):
         return Outcome(self.channel)
 
     def _follow_edit(self, state: ClusterState, old: Channel) -> None:
-        has_moved = _destination(old) != _destination(self.channel)
+        has_moved = destination(old) != destination(self.channel)
         if has_moved or style_of(old) != style_of(self.channel):
             forget_alerted(state, old.name)
         if style_of(self.channel) == "events":

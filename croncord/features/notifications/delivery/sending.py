@@ -19,6 +19,7 @@ from croncord.features.notifications.delivery.channel_queue import ChannelQueue,
 from croncord.features.notifications.delivery.digest import COUNTED, digest
 from croncord.service.supervisor import report_failure
 from croncord.state.notifications.backlogs import BACKLOGS
+from croncord.state.notifications.channels import destination
 from croncord.state.notifications.deliveries import DeliveryResult
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
@@ -104,6 +105,9 @@ class Sending:
             if is_rejection or was_transmitted or not turn.is_probe:
                 self._note(turn.first, failure, receipt, is_rejection=is_rejection)
             return
+        saved = self._replica.state.channels.get(channel.name, channel)
+        if destination(saved) != destination(channel):
+            return  # the former destination has received it, so it stays queued for the new one
         queue.note_success(self._replica.state, turn)
         if len(turn.deliveries) == 1:
             self._note(turn.first, None, receipt)

@@ -284,6 +284,18 @@ async def test_a_failure_waits_for_the_success_of_its_job_that_is_under_way(harn
     assert harness.sink.kinds() == ["success", "failure"]
 
 
+async def test_an_alert_on_its_way_to_the_former_destination_also_reaches_the_new_one(harness):
+    harness.join("n1", leads=True)
+    answer = hold(harness)
+    await harness.fails()
+    await harness.settle()
+    await save(harness, sealed=b"another URL")
+    answer.set_result(None)
+    await harness.passes(5)
+    assert harness.sink.kinds() == ["failure", "failure"]
+    assert not harness.state.deliveries
+
+
 async def test_a_failure_overtakes_many_successes_of_its_job_and_stays_received(harness):
     await queue(harness, "success", 50, job="job")
     await harness.fails()
