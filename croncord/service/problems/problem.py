@@ -10,7 +10,7 @@ from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.state.notifications.reports import ProblemAcknowledgment
 
 NOT_DUE: Final = "it has not lasted long enough for an alert"
-EVENT_AFTER: Final = timedelta(minutes=10)
+EVENT_AFTER: Final = timedelta(minutes=9)
 """A problem without an event of its own pages only after this. A chat service is often briefly down."""
 
 
