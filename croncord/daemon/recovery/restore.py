@@ -245,6 +245,8 @@ def _restore(
     _print_credentials(settings, header, plan)
     if "ledger" not in kept:
         note("Check the jobs that failed after the backup, and close their alerts yourself.")
+    else:
+        note("Close the alerts from after the backup that `croncord problem list` does not show.")
     _print_files(args, header, leftovers)
     _print_predecessor(settings.name, old_nodes.get(settings.name))
     _print_host_warnings(settings.name, state, user)

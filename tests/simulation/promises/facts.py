@@ -79,6 +79,7 @@ class Job:
 class Setup:
     jobs: dict[str, Job] = field(default_factory=dict)
     """By ID."""
+    nodes: frozenset[str] = frozenset()
     awaited: frozenset[str] = frozenset()
     """The nodes that have not joined again since a restore."""
     paused_until: float = 0

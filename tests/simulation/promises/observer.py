@@ -118,6 +118,7 @@ def _setup_of(world):
     rule = state.notify_rule
     return Setup(
         jobs={it.id: _job_of(world, it) for it in state.jobs.values()},
+        nodes=frozenset(state.nodes),
         awaited=frozenset(it for it in world.hosts if awaited_node(state, it)),
         paused_until=world.seconds(pause_details(state, CLUSTER).until) if state.paused else 0,
         default_channels=rule.channels,

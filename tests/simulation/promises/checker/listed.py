@@ -80,6 +80,11 @@ def _is_given_up(history, setback):
     # Exception: a removed node owes no run of a job for every node.
     if any(node == setback.node and at > setback.at - MARGIN for node, at in history.removals):
         return True
+    # Exception: neither does one that a restored backup does not know.
+    if setback.node and (gap := history.gap_at(setback.at)):
+        backup = history.setup_at(gap.backup_at)
+        if setback.node not in backup.nodes | backup.awaited:
+            return True
     for it in (it for it in history.acknowledgments if it.at > setback.at):
         for setup in history.setups_in(it.at - RESPONSE_SECONDS, it.at):
             job = setup.jobs.get(setback.job_id)
@@ -137,9 +142,13 @@ class Lateness:
 
     def _may_have_ended(self, job_id, job):
         since, limit = self._late[job_id]
-        # A host that was cut off can report a success from before then.
-        has_succeeded = any(it.ended > since - limit for it in self._history.successes(job_id))
-        return has_succeeded or limit != job.expected_within or self._history.gap_at(since)
+        history = self._history
+        for it in history.successes(job_id):
+            # A host that was cut off can report a success from before then.
+            is_reported_since = it.node and history.absence(it.node, it.ended)[1] > since
+            if is_reported_since or it.ended > since - limit:
+                return True
+        return limit != job.expected_within or history.gap_at(since)
 
     def _is_silent(self, job_id, job, now):
         """Whether it has had no ping within its limit. Paused time does not count."""

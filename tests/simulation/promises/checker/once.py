@@ -103,7 +103,10 @@ def _untrue(history, records):
 def _may_be_unknown(history, script, record):
     is_lost = record is not None and record.state == "lost"
     # Exception: a restore goes back to its backup. Hosts report only what that has delegated.
+    _, reported = history.absence(script.node, script.ended)
     for it in history.restores:
+        if is_lost and record.reason == "restored" and script.began < it.backup_at < reported:
+            return True
         if it.covers(script.began) or it.covers(script.ended):
             is_uncertain = record is None or record.reason == "restored" or it.catches_up
             if is_lost or (is_uncertain and not _is_delegated_in_backup(history, script, it)):
