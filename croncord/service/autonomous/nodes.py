@@ -16,7 +16,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.lookup import DeletedJobs
 from croncord.service.state_client import StateClient
-from croncord.state.delegations.owners import why_not_delegated
+from croncord.state.delegations.owners import may_go_elsewhere, why_not_delegated
 from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState
 
@@ -132,9 +132,21 @@ def may_be_reported(state: ClusterState, failure: OpenFailure) -> bool:
 def undelegated_warnings(state: ClusterState, job: Job) -> Iterator[str]:
     if job.spec.paused or state.paused or handover_text(state, job):
         return
-    causes = {why_not_delegated(state, job, it) for it in expected_nodes(job, state)} - {""}
+    causes = {
+        why_not_delegated(state, job, it) or _awaited_run(state, job, it.name)
+        for it in expected_nodes(job, state)
+    } - {""}
     if causes:
         yield f"This autonomous job needs the cluster to start, because {join_names(causes)}."
+
+
+def _awaited_run(state: ClusterState, job: Job, name: str) -> str:
+    """Name a run that must end before the node gets the job. It can wait for hours."""
+    if job.spec.target.every_node or job.spec.overlap == "allow":
+        return ""
+    runs = (it.id for it in state.runs_of_job(job.id) if may_go_elsewhere(state, job, it, name))
+    first = min(runs, default="")
+    return first and f"run {first} is queued and may start on another node"
 
 
 def _is_up(state: ClusterState, name: str) -> bool:

@@ -151,16 +151,19 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
 
 def _has_run_elsewhere(state: ClusterState, job: Job, name: str) -> bool:
     """Whether a run is on another node or may go there. An owner sees only its own scripts."""
-
-    def may_go_elsewhere(run: Run) -> bool:
-        # A queued run or a retry keeps the target of its version.
-        version = state.job_version(job.id, run.job_version) or job
-        nodes = (run.target,) if run.target else version.spec.target.nodes
-        return run.node is None and not run.backfill and nodes != (name,)
-
     if any(it.node != name for it in state.runs_with_node(job.id)):
         return True
-    return state.has(Rule.QUEUED_BEFORE_MOVE) and state.has_run(job.id, may_go_elsewhere)
+    return state.has_run(job.id, lambda it: may_go_elsewhere(state, job, it, name))
+
+
+def may_go_elsewhere(state: ClusterState, job: Job, run: Run, name: str) -> bool:
+    """Whether a queued run or a retry, which keeps the target of its version, can miss that node."""
+    # A delayed run gets the job's newest version when it is due.
+    if run.node or run.backfill or run.is_later or not state.has(Rule.QUEUED_BEFORE_MOVE):
+        return False
+    version = state.job_version(job.id, run.job_version) or job
+    nodes = (run.target,) if run.target else version.spec.target.nodes
+    return nodes != (name,)
 
 
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:

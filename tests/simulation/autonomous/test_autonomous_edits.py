@@ -1,5 +1,7 @@
 """Autonomous jobs through edits and recalls, and their concurrency policy and jitter."""
 
+from datetime import timedelta
+
 import pytest
 from msgspec.structs import replace
 
@@ -91,6 +93,14 @@ async def test_new_node_waits_for_a_retry_on_the_old_one(s):
     await s.save(target=on("w2"), script="play 1 0 0")
     await s.at(42)
     assert (s.record(10).node, s.record(10).attempt, s.owners) == ("w1", 2, ["w2"])
+
+
+@case(is_healthy=True)
+async def test_new_node_does_not_wait_for_a_run_that_is_delayed_until_next_week(s):
+    await s.do(lambda at: replace(s.trigger(at), run_at=at + timedelta(days=7)))
+    await s.save(target=on("w2"))
+    await s.at(25)
+    assert s.owners == ["w2"]
 
 
 @case(is_healthy=True, autonomous=False, target=on("w2"), overlap="allow")

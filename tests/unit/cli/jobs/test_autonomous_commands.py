@@ -224,6 +224,15 @@ def test_a_job_that_is_not_delegated_has_a_warning(croncord, dump):
     )
 
 
+def test_a_job_that_waits_for_a_queued_run_to_be_delegated_has_a_warning(croncord):
+    croncord("job", "create", "sync", "--schedule", "@daily", "--command", "true")
+    run_id = json.loads(croncord("job", "run", "sync", "--json")[1])["id"]
+    shown = "".join(croncord("job", "edit", "sync", "--autonomous", "--node", "n2")[1:])
+    assert f"needs the cluster to start, because run {run_id} is queued" in shown
+    croncord("run", "kill", run_id)
+    assert "needs the cluster" not in "".join(croncord("job", "show", "sync")[1:])
+
+
 async def cut_off(backend):
     """Mark n2 as down, and return the ID of the run that it does not report."""
     state, now = backend.replica.state, backend.clock.now()
