@@ -7,7 +7,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.failures import OpenFailure, describe_failures
+from croncord.domain.jobs.failures import ANY, OpenFailure, describe_failures
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState, JobKind
 from croncord.domain.notifications.routing import (
@@ -57,7 +57,9 @@ def failure(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     )
     # A node that has not reported may have done the work, or may still do it.
     is_unreported = any(it.silence for it in failures)
-    command = "job why" if job.spec.heartbeat or is_unreported else "problem rerun"
+    # A rerun would override the pause or calendar, for work that nobody has requested.
+    is_blocked = all(status(it.run).alert == "stopped" and it.work.values == ANY for it in failures)
+    command = "job why" if job.spec.heartbeat or is_unreported or is_blocked else "problem rerun"
     return msgspec.structs.replace(
         _of_job(state, job, "failure", "failure", describe_failures(failures)),
         advice=f"croncord {command} {shlex.quote(job.name)}",

@@ -6,8 +6,8 @@ from typing import Final
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import OpenFailure, describe_failures
 from croncord.domain.model import Job
-from croncord.domain.reasons import lost_cause, reason_words
-from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.reasons import REASONS, lost_cause, reason_words
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
@@ -184,6 +184,8 @@ class FailureService:
             return ""
         if not run.detail:
             return lost_cause(run)
+        if run.reason is Reason.PAUSED and run.upstream:  # a step's detail names only its trigger
+            return REASONS[run.reason].dropped_because
         return self._mask(run).detail(redact_run(state, self._run_history, caller, run).detail)
 
     def _work(self, failure: OpenFailure) -> str:

@@ -15,7 +15,10 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.failures import ANY, OpenFailure, values_digest
 from croncord.domain.model import Instant, Job, JobSpec
+from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.placement import is_in_target
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 from croncord.state.quiet.table import pause_details
 from croncord.state.state import ClusterState, FeatureTable
 
@@ -29,6 +32,19 @@ def is_given_up(state: ClusterState, failure: OpenFailure) -> bool:
     if known is None or known.only_silences or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
         return False
     return not known.is_routine or _is_for_one_date(failure)
+
+
+def is_given_up_skip(state: ClusterState, run: Run) -> bool:
+    """Whether a user has given up such a skip. A retired step would otherwise alert every day."""
+    is_stopped_step = status(run).alert == "stopped" and gates_of(run).skip_alert == "step"
+    if not (is_stopped_step and state.has(Rule.LISTED_ALERTS)):
+        return False
+    if state.failures.of_run(run.id):  # its own work is owed, such as a rerun's
+        return False
+    return any(
+        it.work.values == ANY and it.run.reason == run.reason and is_given_up(state, it)
+        for it in state.failures.of_job(run.job_id)
+    )
 
 
 def would_give_up(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
@@ -86,9 +102,9 @@ def _scheduled_values(state: ClusterState, job: Job, now: datetime) -> Iterator[
     seen, pending = {job.id}, [job]
     while pending:
         step = pending.pop()
-        if _is_retired(state, step):
+        if _is_retired(state, step, now):
             continue
-        if _has_schedule(step, now):
+        if _has_schedule(step):
             yield from _values_by_schedule(step.spec)
         elif step.spec.heartbeat or step.spec.expect_within_seconds:  # another scheduler starts it
             yield {}
@@ -98,16 +114,16 @@ def _scheduled_values(state: ClusterState, job: Job, now: datetime) -> Iterator[
                 pending.append(upstream)
 
 
-def _is_retired(state: ClusterState, job: Job) -> bool:
-    """Whether a user has paused it without an end."""
+def _is_retired(state: ClusterState, job: Job, now: datetime) -> bool:
+    """Whether its end date has passed, or a user has paused it without an end."""
+    if job.spec.end_at is not None and job.spec.end_at <= now:
+        return True
     return job.spec.paused and not job.is_auto_paused and not pause_details(state, job.id).until
 
 
-def _has_schedule(job: Job, now: datetime) -> bool:
-    if after_end_delay(job.spec) is None:
-        return job.next_due is not None
-    # Such a job has no `next_due` during its runs and pauses.
-    return job.spec.end_at is None or now < job.spec.end_at
+def _has_schedule(job: Job) -> bool:
+    # A job with `@after-end` has no `next_due` during its runs and pauses.
+    return job.next_due is not None or after_end_delay(job.spec) is not None
 
 
 def _values_by_schedule(spec: JobSpec) -> Iterator[dict[str, str]]:

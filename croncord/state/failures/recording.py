@@ -32,7 +32,12 @@ from croncord.domain.runs.status import status
 from croncord.state.cluster.awaited import is_returning
 from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
-from croncord.state.failures.giving_up import GIVEN_UP, is_given_up, with_routine_noted
+from croncord.state.failures.giving_up import (
+    GIVEN_UP,
+    is_given_up,
+    is_given_up_skip,
+    with_routine_noted,
+)
 from croncord.state.failures.reading import (
     backfill_of,
     failures_of,
@@ -146,6 +151,8 @@ def _open_for_alert(state: ClusterState, job: Job, skipped: Run, at: datetime) -
     Any later success closes it, or a step that runs only on weekdays would owe every Sunday.
     """
     if not (state.has(Rule.LISTED_ALERTS) and "missed" in kinds_of(job, state.notify_rule)):
+        return
+    if is_given_up_skip(state, skipped):
         return
     new = new_failure(state, job, skipped)
     work = Work(node=new.work.node, item=new.work.item, values=ANY)

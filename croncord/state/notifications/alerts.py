@@ -40,7 +40,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.delegations.alerts import hold, note_finish_time
 from croncord.state.failures.auto_pause import is_uncounted
-from croncord.state.failures.giving_up import GIVEN_UP
+from croncord.state.failures.giving_up import GIVEN_UP, is_given_up_skip
 from croncord.state.failures.reading import new_failure, silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.outbox import (
@@ -80,7 +80,13 @@ def notify_run_finished(
         _notify_below_level_4(state, job, row, at)
         return
     _store_unmet(state, job, row)
+    if not is_given_up_skip(state, row):
+        _notify_from_level_4(state, job, row, at, is_tolerated=is_tolerated, repairs=repairs)
 
+
+def _notify_from_level_4(
+    state: ClusterState, job: Job, row: Run, at: datetime, *, is_tolerated: bool, repairs: bool
+) -> None:
     # The group's failed members, or the failed attempts, sent nothing.
     hides_failure = is_tolerated or status(row).alert == "warning"
     wanted = _wanted_kinds(state, job, hides_failure=hides_failure)

@@ -440,6 +440,13 @@ async def test_a_step_is_owed_once_its_lost_upstream_run_has_succeeded(backend):
     assert await owed(backend) == []
 
 
+async def test_the_failure_of_a_paused_step_names_the_pause(backend):
+    await backend.job("extract")
+    await backend.job("load", after=["extract"], paused=True)
+    await ran(backend, "succeeded", "extract")
+    assert [it.detail for it in await failures(backend)] == ["the job was paused"]
+
+
 async def test_a_paused_step_without_alerts_is_owed_only_after_a_rerun(backend):
     await backend.job("extract")
     await backend.job("load", after=["extract"], paused=True, notify={"on": ["failure"]})

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.model import Dependency
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.service.problems.listing import ProblemList
@@ -68,6 +69,30 @@ async def test_an_acknowledgment_covers_the_further_skips_of_a_step(cluster):
     skip_step(cluster, job)
     await cluster.passes(300, step=60)
     assert cluster.events("chat") == ["missed"]
+
+
+@pytest.mark.parametrize("reason", [Reason.PAUSED, Reason.OUTSIDE_DATES])
+async def test_a_retired_step_stays_off_the_list_once_it_is_given_up(cluster, reason):
+    fields = {"paused": True} if reason is Reason.PAUSED else {"end_at": cluster.now}
+    cluster.job("extract")
+    job = cluster.job("load", after=(Dependency(job="extract"),), **fields)
+    run = skip_step(cluster, job, reason)
+    await cluster.passes(5)
+    cluster.do(AcknowledgeFailure(at=cluster.now, job_id=job.id, run_id=run.id))
+    for _ in range(3):
+        cluster.now += timedelta(hours=25)
+        await cluster.passes(120, step=60)
+        skip_step(cluster, job, reason)
+        await cluster.passes(120, step=60)
+        assert listed(cluster, job) == []
+    assert cluster.events("pager") == ["missed", "recovery"]
+
+
+def test_the_advice_for_a_skipped_step_does_not_override_its_calendar(cluster):
+    job = cluster.job("load")
+    skip_step(cluster, job, Reason.CALENDAR)
+    (problem,) = ProblemList().of_job(cluster.state, job, cluster.now)
+    assert problem.advice == "croncord job why load"
 
 
 def test_the_failed_rerun_of_a_skipped_step_is_owed_for_its_date(cluster):
