@@ -33,6 +33,7 @@ _FUTURE_MAX: Final = timedelta(hours=1)
 _SCANNED_MAX: Final = 5000
 _INTERRUPTED: Final = "the job's handover between cron or systemd and CronCord was interrupted"
 _RESTORED: Final = "this run was due before the restore; the old cluster may have run it"
+_MAY_HAVE_RUN: Final = "the backup is from the middle of a handover; the host may have run this"
 
 
 def order_for(state: ClusterState, adoption: Adoption) -> Order:
@@ -262,6 +263,8 @@ class Steps:
             )
         if cause := skip_cause(self._state, job, GATES[Source.SCHEDULE], tick):
             return replace(not_run, state=RunState.SKIPPED, reason=cause[0], detail=cause[1])
+        if restored_at and self._adoption.requested_at <= restored_at:
+            missed = _MAY_HAVE_RUN
         if missed or job.spec.target.every_node:
             return replace(
                 not_run, state=RunState.MISSED, reason=Reason.LATE, detail=missed or _INTERRUPTED

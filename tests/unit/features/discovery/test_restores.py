@@ -35,7 +35,7 @@ async def host(request):
         yield opened
 
 
-async def restore(host, backup, *, is_worker, paused=False):
+async def restore(host, backup, *, is_worker, paused=False, absent_seconds=2):
     """Continue with the backup's state. A worker joins the new cluster only after a while."""
     backend, now = host.backend, host.clock.now()
     nodes = {name: replace(it, joined_at=now) for name, it in backend.state.nodes.items()}
@@ -57,7 +57,7 @@ async def restore(host, backup, *, is_worker, paused=False):
     host.node.store.values.clear()
     if is_worker:
         host.is_up = False
-        await host.wait(50 if paused else 2)
+        await host.wait(50 if paused else absent_seconds)
     await backend.do(PutNode(at=host.clock.now(), node=replace(nodes["n1"], disk="new")))
     host.is_up = True
 
@@ -86,6 +86,20 @@ async def test_a_restored_cluster_follows_the_host_and_repeats_no_run(host, phas
 
     assert host.owners("report", JOB) == ["job" if phase == "adopting" else "cron"] * 4
     assert host.adoptions[0].phase == ("adopted" if phase == "adopting" else "released")
+
+
+async def test_a_handover_that_the_old_cluster_has_finished_catches_up_nothing(host):
+    await host.adopt()
+    backup = through_snapshot(host.backend.state)
+    await host.wait(70)
+    await restore(host, backup, is_worker=True, absent_seconds=60)
+    await host.wait(15)
+    runs = host.backend.state.recent[host.adoptions[0].job_id]
+    assert host.adoptions[0].phase == "adopted"
+    assert [it.detail for it in runs if it.state == "missed"] == [
+        "the backup is from the middle of a handover; the host may have run this"
+    ]
+    assert [it for it in runs if it.trigger == "catch_up"] == []
 
 
 @pytest.mark.full
