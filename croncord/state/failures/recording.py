@@ -23,7 +23,7 @@ from croncord.domain.jobs.failures import (
 from croncord.domain.model import AHEAD, Job
 from croncord.domain.notifications.alert_rules import is_reported_drop, precedes_skips
 from croncord.domain.notifications.model import AlertState
-from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.notifications.routing import channels_of, kinds_of
 from croncord.domain.runs.error_pattern import failure_digest
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap_scope
@@ -153,6 +153,10 @@ def _open_for_alert(state: ClusterState, job: Job, skipped: Run, at: datetime) -
     if not (state.has(Rule.LISTED_ALERTS) and "missed" in kinds_of(job, state.notify_rule)):
         return
     if is_given_up_skip(state, skipped):
+        return
+    # A calendar skips a step routinely. Unless a channel reports that, it is nobody's problem.
+    is_sent = channels_of(job, state.notify_rule) and not job.spec.notify.muted
+    if skipped.reason == Reason.CALENDAR and not is_sent:
         return
     new = new_failure(state, job, skipped)
     work = Work(node=new.work.node, item=new.work.item, values=ANY)

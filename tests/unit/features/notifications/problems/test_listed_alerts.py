@@ -54,6 +54,14 @@ async def test_a_skipped_step_is_listed_until_a_success_for_any_date(cluster, re
     assert cluster.events("pager") == ["missed", "recovery"]
 
 
+@pytest.mark.parametrize(("reason", "problems"), [(Reason.CALENDAR, 0), (Reason.PAUSED, 1)])
+def test_a_calendars_skip_that_no_channel_gets_is_not_listed(cluster, reason, problems):
+    cluster.configure(channels=())
+    job = cluster.job()
+    skip_step(cluster, job, reason)
+    assert len(listed(cluster, job)) == problems
+
+
 def test_a_skip_without_an_alert_is_not_listed(cluster):
     quiet, scheduled = cluster.job("quiet", notify=Notify(on=("failure",))), cluster.job()
     skip_step(cluster, quiet)
