@@ -179,6 +179,10 @@ class Rule(Enum):
     DERIVED_ALERTS = 7, "The leader sends an event channel the open alerts that it lacks"
     LISTED_ALERTS = 7, "Each skip that alerts opens a failure, and alerts end with the failures"
     PROMPT_RETRIES = 7, "A rejected notification is tried again within eight minutes"
+    UNSENT_PROVES_NOTHING = (
+        7,
+        "A notification that needs no request does not end a channel's errors",
+    )
     ALERTS_FIRST = 7, "Routine notifications never displace an alert from the queue"
     LOST_RUNS_LACK_DURATION = 7, "A lost run does not count as running until its loss was noticed"
     JITTER_BEFORE_END = 7, "Jitter does not move a start past `end_at`"

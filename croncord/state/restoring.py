@@ -34,6 +34,7 @@ from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import notify_run_finished
+from croncord.state.notifications.channels import forget_announcements
 from croncord.state.notifications.incidents import (
     FIRST_CLUSTER_ID,
     incident_cluster_id,
@@ -380,6 +381,9 @@ def _restart_alerts(state: ClusterState, at: datetime) -> None:
     reset_alerts_after_restore(state, at)
     NEW_ALERTS.of(state).clear()
     ALERTED.of(state).clear()  # what the channels have received since the backup is unknown
+    if state.has(Rule.DERIVED_ALERTS):
+        for channel in state.channels:
+            forget_announcements(state, channel)
     if not state.has(Rule.PROBLEM_REPORTS):
         return
     for job_id, since in late.items():

@@ -7,7 +7,12 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo
 from croncord.state.notifications.backlogs import BACKLOGS
 from croncord.state.notifications.channels import PutChannel
-from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.notifications.deliveries import (
+    CHANNEL_ERRORS,
+    DeliveryResult,
+    RecordDeliveries,
+    SendTest,
+)
 from croncord.state.notifications.outbox import ALERTED
 from tests.recording.scene import NOON, Scene, scene
 from tests.recording.scenes_of_jobs import webhook
@@ -54,6 +59,32 @@ def a_backlog_ends_when_its_deliveries_are_counted() -> Scene:
     for key in ("w1", "w2"):
         _record(cluster, key, answer="counted", is_unsent=True)
     assert not BACKLOGS.of(cluster.state)
+    return cluster
+
+
+@scene
+def a_delivery_to_a_former_destination_stays_queued() -> Scene:
+    cluster = listened("chat")
+    cluster.begin_with(deliveries=_deliveries("w", "failure"))
+    former = cluster.state.channels["chat"]
+    cluster.wait(1)
+    cluster.do(PutChannel, channel=replace(former, sealed=b"other", updated_at=cluster.now))
+    _record(cluster, "w0", channel_saved_at=former.updated_at)
+    assert "w0" in cluster.state.deliveries
+    _record(cluster, "w0", channel_saved_at=cluster.state.channels["chat"].updated_at)
+    assert "w0" not in cluster.state.deliveries
+    return cluster
+
+
+@scene
+def a_delivery_without_a_request_ends_the_errors_only_as_the_last() -> Scene:
+    cluster = listened("chat")
+    cluster.begin_with(deliveries=_deliveries("w", "failure", "failure"))
+    _record(cluster, "w0", error="connection refused")
+    _record(cluster, "w1", answer="not sent: there is no alert")
+    assert "chat" in CHANNEL_ERRORS.of(cluster.state)
+    _record(cluster, "w0", answer="not sent: there is no alert")
+    assert "chat" not in CHANNEL_ERRORS.of(cluster.state)
     return cluster
 
 

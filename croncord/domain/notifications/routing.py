@@ -35,6 +35,8 @@ _DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
 LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
 PROMPT_RETRY = timedelta(minutes=8)
 """The limit with `Rule.PROMPT_RETRIES`. A repaired channel gets its alerts within ten minutes."""
+NO_REQUEST = "not sent:"
+"""Begins the `answer` of a delivery that would have changed nothing at its destination."""
 UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
 """The delays before another copy of an email that was transmitted but not confirmed."""
 UNCONFIRMED_MAX = len(UNCONFIRMED_DELAYS) + 1

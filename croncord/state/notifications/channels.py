@@ -19,21 +19,17 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 CHANNELS_MAX = 200
 
 
-def destination(channel: Channel) -> tuple[object, ...]:
-    """Return what decides who receives the channel's messages."""
+def _destination(channel: Channel) -> tuple[object, ...]:
     return channel.kind, channel.sealed, channel.to, channel.command, channel.chat
 
 
-def _forget_announcements(state: ClusterState, channel: str) -> None:
+def forget_announcements(state: ClusterState, channel: str) -> None:
     """Let the leader announce the open problems again, as after a mute. Their ends stay owed."""
-    rows, incidents = REPORTED.of(state), INCIDENTS.of(state)
+    rows = REPORTED.of(state)
     for key, row in [*rows.items()]:
         is_heard = row.heard in ("open", "unstable") and row.delivery not in state.deliveries
         if is_heard and key.startswith(f"{channel}/"):
             rows[key] = msgspec.structs.replace(row, heard="open", is_quiet=True)
-    # The leader would take the events that the old destination has received as announcements.
-    for key in [it for it in incidents if it.startswith(f"{channel}/")]:
-        del incidents[key]
 
 
 def _hand_over_to_events(state: ClusterState, channel: str) -> None:
@@ -64,13 +60,17 @@ class PutChannel(Command[Channel], frozen=True, kw_only=True, tag="PutChannel"):
         return Outcome(self.channel)
 
     def _follow_edit(self, state: ClusterState, old: Channel) -> None:
-        has_moved = destination(old) != destination(self.channel)
+        has_moved = _destination(old) != _destination(self.channel)
         if has_moved or style_of(old) != style_of(self.channel):
             forget_alerted(state, old.name)
         if style_of(self.channel) == "events":
             _hand_over_to_events(state, old.name)
         elif has_moved:
-            _forget_announcements(state, old.name)
+            forget_announcements(state, old.name)
+            # The leader would take the events that the old destination got as announcements.
+            incidents = INCIDENTS.of(state)
+            for key in [it for it in incidents if it.startswith(f"{old.name}/")]:
+                del incidents[key]
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText(

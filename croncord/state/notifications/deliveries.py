@@ -20,6 +20,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.domain.notifications.routing import (
     KEPT_FOR,
+    NO_REQUEST,
     PROMPT_RETRY,
     TRIES_MIN,
     UNCONFIRMED_DELAYS,
@@ -132,6 +133,8 @@ class DeliveryResult(Part, frozen=True, kw_only=True):
     """Whether the failed attempt transmitted a complete email, which may have been delivered."""
     is_unsent: Annotated[bool, since(7)] = False
     """Whether the channel only got a message that counts it. `answer` says so."""
+    channel_saved_at: Annotated[Instant | None, since(7)] = None
+    """With a success, the `updated_at` of the channel to which it was sent."""
 
 
 class RecordDeliveries(
@@ -151,10 +154,15 @@ class RecordDeliveries(
                 state.deliveries[delivery_id] = msgspec.structs.replace(sent, sent_by=self.by)
         for result in self.results:
             delivery = state.deliveries.get(result.delivery_id)
-            if delivery is not None:
+            if delivery is not None and not _is_for_former_channel(state, delivery, result):
                 _record(state, delivery, result, self)
                 changed.append(delivery.id)
         return Outcome(tuple(changed))
+
+
+def _is_for_former_channel(state: ClusterState, delivery: Delivery, result: DeliveryResult) -> bool:
+    """Whether the channel was saved meanwhile. A new destination still needs the delivery."""
+    return result.channel_saved_at not in (None, state.channels[delivery.channel].updated_at)
 
 
 def _may_have_arrived(result: DeliveryResult) -> bool:
@@ -174,6 +182,10 @@ def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAtt
     is_about_incident = opens_incident(notification) or ends_incident(notification)
     if state.channels[channel].kind in INCIDENT_TOOLS and not (attempt.error or is_about_incident):
         return  # it may not have been sent, so it proves nothing
+    if state.has(Rule.UNSENT_PROVES_NOTHING) and attempt.answer.startswith(NO_REQUEST):
+        others = (it for it in state.deliveries.alerts(channel) if it.id != delivery.id)
+        if any(it.tries for it in others):  # otherwise no retry could end the errors
+            return
     known = table.pop(channel, None) or ChannelErrors(since=attempt.at)
     if attempt.error:
         table[channel] = ChannelErrors(since=known.since, count=known.count + 1, last=attempt.error)

@@ -14,7 +14,7 @@ from croncord.clock import Clock
 from croncord.clock.pacing import paced
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import Channel, Delivery, Kind, Notification
-from croncord.domain.notifications.routing import channels_of
+from croncord.domain.notifications.routing import NO_REQUEST, channels_of
 from croncord.domain.notifications.text import (
     JobFacts,
     circumstances,
@@ -355,7 +355,7 @@ class Alertmanagers:
                 for labels, alert in destination.alerts.get(subject, {}).items()
             ]
             if not body:
-                return Receipt("not sent: there is no alert to fire or resolve")
+                return Receipt(f"{NO_REQUEST} there is no alert to fire or resolve")
             return await self._post(destination.channel, body)
 
     def _encode(self, labels: Labels, alert: _Alert, lifetime: timedelta) -> _Json:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from croncord.domain.notifications.incidents import ends_incident, incident_key
 from croncord.domain.notifications.model import Notification
+from croncord.domain.notifications.routing import NO_REQUEST
 from croncord.domain.notifications.text import log_excerpt
 from croncord.features.notifications.channels.chats import Address, id_in, utf16, without_tags
 from croncord.features.notifications.channels.message import Message, clipped
@@ -21,7 +22,7 @@ from croncord.features.notifications.channels.webhook import (
     json_request,
 )
 
-NOT_SENT: Final = Receipt("not sent: this notification neither opens nor closes an incident")
+NOT_SENT: Final = Receipt(f"{NO_REQUEST} this notification neither opens nor closes an incident")
 _URGENT: Final = frozenset({"failure", "lost", "no_quorum", "node_down", "adoption_problem"})
 
 

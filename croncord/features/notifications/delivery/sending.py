@@ -19,7 +19,6 @@ from croncord.features.notifications.delivery.channel_queue import ChannelQueue,
 from croncord.features.notifications.delivery.digest import COUNTED, digest
 from croncord.service.supervisor import report_failure
 from croncord.state.notifications.backlogs import BACKLOGS
-from croncord.state.notifications.channels import destination
 from croncord.state.notifications.deliveries import DeliveryResult
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
@@ -105,12 +104,9 @@ class Sending:
             if is_rejection or was_transmitted or not turn.is_probe:
                 self._note(turn.first, failure, receipt, is_rejection=is_rejection)
             return
-        saved = self._replica.state.channels.get(channel.name, channel)
-        if destination(saved) != destination(channel):
-            return  # the former destination has received it, so it stays queued for the new one
         queue.note_success(self._replica.state, turn)
         if len(turn.deliveries) == 1:
-            self._note(turn.first, None, receipt)
+            self._note(turn.first, None, receipt, saved_at=channel.updated_at)
         else:
             self._note_counted(turn, receipt)
 
@@ -170,6 +166,7 @@ class Sending:
         *,
         is_rejection: bool = False,
         is_unsent: bool = False,
+        saved_at: datetime | None = None,
     ) -> None:
         """Queue a delivery result to be committed."""
         state = self._replica.state
@@ -192,6 +189,7 @@ class Sending:
             answer=receipt.answer,
             is_unconfirmed=is_unconfirmed and state.has(Rule.UNCONFIRMED_DELIVERIES),
             is_unsent=is_unsent and state.has(Rule.ALERTS_FIRST),
+            channel_saved_at=saved_at if state.has(Rule.DERIVED_ALERTS) else None,
         )
         self._wakeup.set()
 

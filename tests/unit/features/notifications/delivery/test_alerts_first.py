@@ -288,7 +288,7 @@ async def test_an_alert_on_its_way_to_the_former_destination_also_reaches_the_ne
     harness.join("n1", leads=True)
     answer = hold(harness)
     await harness.fails()
-    await harness.settle()
+    await harness.passes(1)
     await save(harness, sealed=b"another URL")
     answer.set_result(None)
     await harness.passes(5)

@@ -106,6 +106,19 @@ async def test_a_restore_sends_the_failure_that_could_not_be_delivered(cluster, 
     assert about_jobs(cluster) == [("failure", "job")]
 
 
+async def test_a_chat_hears_again_of_a_failure_that_a_restore_brings_back(cluster):
+    job = cluster.job()
+    cluster.fails(job)
+    await cluster.passes(30)
+    backup = back_up(cluster)
+    cluster.succeeds(job)
+    await cluster.passes(5)
+    failure, _recovery = cluster.heard("chat")
+    restore(cluster, backup, keeps_history=False)
+    await cluster.passes(5)
+    assert cluster.heard("chat") == [failure]
+
+
 async def test_undoing_the_deletion_of_an_automatically_paused_job_pages_again(cluster):
     job = cluster.job(pause_after_failures=1)
     run = cluster.fails(job, trigger=Trigger.SCHEDULE)
