@@ -64,6 +64,7 @@ class Job:
     placement: object
     """Where it runs, and who starts it."""
     upstream: str
+    is_adopted: bool
     is_moving: bool
     """It is being adopted or released, so cron can own its times."""
     is_released: bool
@@ -203,6 +204,7 @@ class History:
         self.acknowledgments: list[Acknowledgment] = []
         self.resumptions: list[tuple[str, float]] = []
         """Each request that may have resumed a job."""
+        self.kills: list[tuple[str, float]] = []
         self.restores: list[Restore] = []
         self.disturbances: dict[str, list[list[float]]] = defaultdict(list)
         """By host, when its daemon was stopped, or had a full disk or a wrong clock."""

@@ -148,6 +148,7 @@ def _job_of(world, job):
         is_every_node=spec.target.every_node,
         placement=(spec.target.nodes, spec.target.every_node, spec.autonomous),
         upstream=spec.after[0].job if spec.after else "",
+        is_adopted=adoption is not None,
         is_moving=bool(adoption and (adoption.is_moving or adoption.is_stopped)),
         is_released=bool(adoption and adoption.phase == "released"),
         owners=frozenset(

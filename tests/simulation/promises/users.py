@@ -79,6 +79,8 @@ class Users:
                 job_id = self._urls[given["job"]][0]
                 ping = Start(given["job"], job_id, "", 1, "", "", None, began, now, result)
                 history.elsewhere.append(ping)
+        elif step.action.endswith("/kill"):
+            history.kills.append((given["job"], now))
         elif step.action.startswith("DELETE /nodes"):
             history.removals.append((given["name"], now))
         elif "job" in given and step.action.endswith(("/resume", "/pause", "/restore", "{job}")):

@@ -54,10 +54,12 @@ def _has_failed(history, start, look, now):
         return False
     record, setup = history.records.get(start.run_id), history.setup
     is_after_backup = history.gap_at(start.began) or history.gap_at(start.ended)
+    if record and record.state in ("missed", "skipped"):
+        # Exception: the restored cluster does not know of it, or its host cannot report it yet.
+        is_reported = start.node in look.in_contact and not was_abandoned(history, start)
+        return is_reported and not is_after_backup
     if record:
-        # Exception: a user has killed it, or the restored cluster does not know of it.
-        is_unknown = is_after_backup and record.state in ("missed", "skipped")
-        return record.state != "killed" and not is_unknown
+        return record.state != "killed"  # Exception: a user has killed it.
     # Exception: its host cannot report it yet, or a pause holds its retry.
     is_held = max(setup.paused_until, setup.jobs[start.job_id].paused_until) > now
     is_reportable = not start.node or (start.node in look.in_contact and not is_held)

@@ -41,7 +41,7 @@ def _is_routed(history, problem, channel):
 
 def _is_silenced(history, problem, owed, now):
     # Exception: the user who has deleted an adopted job, or removed its node, was warned then.
-    if problem.key.endswith("/unowned"):
+    if problem.key.endswith("/unowned") and _may_be_unowned(history):
         return True
     # Exception: a user has asked for silence, with an acknowledgment, a mute or `after_failures`.
     job = history.setup.jobs.get(problem.job_id)
@@ -53,12 +53,22 @@ def _is_silenced(history, problem, owed, now):
     return max(Counter(work for work, _ in runs).values(), default=0) < job.after_failures
 
 
+def _may_be_unowned(history):
+    adopted = {
+        key for _, setup in history.setups for key, it in setup.jobs.items() if it.is_adopted
+    }
+    return bool(adopted - history.setup.jobs.keys() or history.removals or history.restores)
+
+
 def _is_old(history, problem, channel):
-    """Exception: an upgrade pages for no job without a node, and cannot know of a chat's new URL."""
+    """Exception: an upgrade repeats nothing that the older level's rules have settled."""
     if problem.key not in history.listed_at_upgrade:
         return False
     hosts = {it.receivers.get(channel) for _, it in history.setups if not it.is_upgraded}
-    return problem.kind == "no_node" or (channel.startswith("chat") and len(hosts - {None}) > 1)
+    has_moved = len(hosts - {None}) > 1
+    job = history.setup.jobs.get(problem.job_id)
+    is_counted = problem.kind == "failure" and job.after_failures > 1
+    return problem.kind == "no_node" or has_moved or is_counted
 
 
 def _is_named_by_outage(history, receiver, problem, owed):

@@ -13,26 +13,26 @@ def violations(history, records, now):
     yield from _repeated(history)
     yield from _overlapping(history)
     yield from _untrue(history, records)
+    yield from _unfounded(history, records)
     yield from _unrecorded(history, records, now)
     yield from _not_on_time(history, now)
 
 
 def _repeated(history):
-    by_time = defaultdict(list)
+    by_start = defaultdict(list)
     for it in sorted(history.starts, key=lambda it: it.began):
         if it.time is not None and it.attempt == 1:
-            by_time[it.job, it.time].append(it)
-    for first, second in (pair for it in by_time.values() for pair in combinations(it, 2)):
+            by_start[it.job, it.time].append(it)
+        elif it.run_id:
+            by_start[it.run_id, it.attempt].append(it)
+    for first, second in (pair for it in by_start.values() for pair in combinations(it, 2)):
         if not _may_repeat(history, first, second):
             yield Violation(ONCE, "twice", f"{first}, and {second}")
 
 
 def _may_repeat(history, first, second):
     if not (first.job_id and second.job_id):
-        # Exception: a user has resumed a job whose line is cron's again.
-        jobs = history.versions_of(first.job_id or second.job_id, first.time, second.began)
-        is_resumed = any(job == first.job and at < second.began for job, at in history.resumptions)
-        return is_resumed and any(it.is_released for it in jobs)
+        return _may_run_beside_cron(history, first, second)
     if first.job_id != second.job_id:  # a new job with the name of a deleted one
         return True
     # Exception: `restore --catch-up` asks for the times that the backup does not know.
@@ -40,11 +40,28 @@ def _may_repeat(history, first, second):
         is_between = it.covers(first.began) and it.at < second.began
         if is_between and it.catches_up and not second.is_autonomous:
             return True
-    if first.node == second.node:
+    if first.node == second.node or first.time is None:
         return False
     jobs = history.versions_of(first.job_id, first.time, second.began)
     is_for_each_node = any(it.is_every_node for it in jobs)
     return is_for_each_node or was_abandoned(history, first) or was_abandoned(history, second)
+
+
+def _may_run_beside_cron(history, first, second):
+    job_id = first.job_id or second.job_id
+
+    def is_released(after, until):
+        return any(it.is_released for it in history.versions_of(job_id, after, until))
+
+    # Exception: the backup is older than the release. The restore warns of that.
+    left, _ = history.absence(first.node, first.began)
+    if any(left < it.at and is_released(it.backup_at, it.at) for it in history.restores):
+        return True
+    # Exception: a user has resumed a job whose line is cron's again.
+    resumed = (at for job, at in history.resumptions if job == first.job and at < second.began)
+    then = (it for at in resumed for it in history.versions_of(job_id, at - MARGIN, at))
+    is_resumed = any(it.is_released or it.is_moving for it in then)
+    return is_resumed and is_released(first.time, second.began)
 
 
 def was_abandoned(history, start):
@@ -64,20 +81,30 @@ def was_abandoned(history, start):
 
 
 def _is_delegated_in_backup(history, script, restore):
-    job = history.setup_at(restore.backup_at).jobs.get(script.job_id)
+    setup = history.setup_at(restore.backup_at)
+    job = setup.jobs.get(script.job_id)
     if not script.is_autonomous or job is None or script.node not in job.owners:
+        return False
+    if max(setup.paused_until, job.paused_until) > script.time:
         return False
     return bool(times_of(job.schedules, script.time - 1, script.time))
 
 
 def _overlapping(history):
-    """One host never runs a job twice at once, unless the job allows that."""
-    by_place = defaultdict(list)
+    """A job never runs twice at once, unless it allows that."""
+    by_job = defaultdict(list)
     for it in history.scripts:
-        by_place[it.job_id, it.node].append(it)
-    for first, second in (pair for it in by_place.values() for pair in pairwise(it)):
+        by_job[it.job_id].append(it)
+    for first, second in (pair for it in by_job.values() for pair in combinations(it, 2)):
+        if second.began >= first.ended:
+            continue
         jobs = history.versions_of(first.job_id, first.began - HOUR, second.began)
-        if second.began >= first.ended or any(it.may_overlap for it in jobs):
+        if any(it.may_overlap for it in jobs):
+            continue
+        is_apart = any(it.is_every_node for it in jobs) or any(
+            was_abandoned(history, it) for it in (first, second)
+        )
+        if first.node != second.node and is_apart:
             continue
         records = (history.records.get(it.run_id) for it in (first, second))
         # A backfill runs beside the others, and the cluster does not wait for a lost run.
@@ -105,7 +132,7 @@ def _may_be_unknown(history, script, record):
     # Exception: a restore goes back to its backup. Hosts report only what that has delegated.
     _, reported = history.absence(script.node, script.ended)
     for it in history.restores:
-        if is_lost and record.reason == "restored" and script.began < it.backup_at < reported:
+        if is_lost and script.began < it.backup_at < reported:
             return True
         if it.covers(script.began) or it.covers(script.ended):
             is_uncertain = record is None or record.reason == "restored" or it.catches_up
@@ -121,6 +148,33 @@ def _may_be_unknown(history, script, record):
         return True
     is_destroyed = has_happened([*history.losses, *history.wipes, *history.removals])
     return (is_lost and is_destroyed) or was_abandoned(history, script)
+
+
+def _unfounded(history, records):
+    """A skip or kill that is no failure has the cause that its record names."""
+    for it in records.values():
+        if it.state in ("skipped", "killed") and not _has_cause(history, records, it):
+            yield Violation(ONCE, "unfounded", f"nothing has caused {it}")
+
+
+def _has_cause(history, records, record):
+    begin, end = min(record.time, record.finished) - MARGIN, record.finished + MARGIN
+    if record.reason == "deleted":
+        return any(record.job_id not in it.jobs for it in history.setups_in(begin, end))
+    if record.reason == "dependency_failed":
+        upstream = records.get(record.upstream)
+        return upstream is None or upstream.state != "succeeded"
+    if record.reason in ("overlap", "queue_full", "replaced"):
+        own = (it for it in records.values() if it.job_id == record.job_id and it is not record)
+        return any(it.time <= end and it.finished >= begin and _has_waited(it) for it in own)
+    if record.state == "killed":
+        name = history.setup.jobs[record.job_id].name if record.job_id in history.setup.jobs else ""
+        return any(name in ("", job) and begin <= at for job, at in history.kills)
+    return True
+
+
+def _has_waited(record):
+    return record.state != "skipped" or record.finished > record.time + MARGIN
 
 
 def _unrecorded(history, records, now):
