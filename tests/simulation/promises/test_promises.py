@@ -6,6 +6,9 @@ from collections import Counter
 
 import pytest
 
+from croncord.domain.runs.deferral import Skip
+from croncord.domain.runs.lifecycle import Reason
+from croncord.scheduler import ticks
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster import worker_sessions
 from croncord.state.notifications import incidents
@@ -85,6 +88,13 @@ def test_a_fault_of_an_earlier_release_is_found(revert, monkeypatch):
         pytest.param(Caller, "may_job", lambda *_: True, RIGHTS, id="grants are ignored"),
         pytest.param(
             worker_sessions, "own_command", lambda it, *_: it, RIGHTS, id="workers act freely"
+        ),
+        pytest.param(
+            ticks._JobTicks,
+            "_placement",
+            lambda *_: Skip(Reason.OVERLAP, ""),
+            ONCE,
+            id="false skips",
         ),
         pytest.param(incidents, "_open", lambda *_: None, NOTIFIED, id="incidents stay open"),
     ],

@@ -87,10 +87,14 @@ def _is_given_up(history, setback):
         backup = history.setup_at(gap.backup_at)
         if setback.node not in backup.nodes | backup.awaited:
             return True
+    record = history.records.get(setback.run)
     for it in (it for it in history.acknowledgments if it.at > setback.at):
         for setup in history.setups_in(it.at - RESPONSE_SECONDS, it.at):
             job = setup.jobs.get(setback.job_id)
-            if job and it.job in (None, job.name) and not _will_be_repeated(setup, job, setback):
+            if job is None or it.job not in (None, job.name):
+                continue
+            # No scheduled run repeats the time of a backfill.
+            if (record and record.is_backfill) or not _will_be_repeated(setup, job, setback):
                 return True
     return False
 
