@@ -16,6 +16,7 @@ from collections import Counter
 from typing import NamedTuple
 from unittest import mock
 
+from croncord.state.cluster.worker_orders import OrderTracker
 from tests.simulation.cluster.loop import simulate
 from tests.simulation.cluster.world import Habits
 from tests.simulation.promises.facts import Violation, when
@@ -69,7 +70,9 @@ def play(story):
         violation = violation and violation._replace(text=named(violation.text))
         return Result(violation, world.time, player.counts, [*map(named, world.trace)])
 
-    with fast_directory() as directory:
+    # Workers get their orders in the order of a set, which would depend on memory addresses.
+    by_name = mock.patch.object(OrderTracker, "__hash__", lambda it: sum(it.name.encode()))
+    with fast_directory() as directory, by_name:
         return simulate(judged(directory), story.seed)
 
 

@@ -85,7 +85,7 @@ def test_a_fault_of_an_earlier_release_is_found(revert, monkeypatch):
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "promise"),
     [
-        pytest.param(Caller, "may_job", lambda *_: True, RIGHTS, id="grants are ignored"),
+        pytest.param(Caller, "granted_tags", None, RIGHTS, id="grants are ignored"),
         pytest.param(
             worker_sessions, "own_command", lambda it, *_: it, RIGHTS, id="workers act freely"
         ),
@@ -106,7 +106,7 @@ def test_a_planted_bug_is_found(monkeypatch, owner, name, bug, promise):
 
 @pytest.mark.full
 def test_a_failure_is_told_without_the_steps_that_it_does_not_need(monkeypatch):
-    monkeypatch.setattr(Caller, "may_job", lambda *_: True)
+    monkeypatch.setattr(Caller, "granted_tags", None)
     story, result = first_failure((RIGHTS,))
     short, again = shortened(story, result)
     assert again.violation.rule == result.violation.rule
