@@ -182,7 +182,7 @@ async def test_failure_on_a_node_lasts_until_it_succeeds_there(failing, target, 
         failing, target=target, is_in_backup=is_in_backup
     )
     await cluster.passes(20, step=10)
-    assert cluster.heard("chat") == ([] if is_in_backup else ["job failed (exit code 1)"])
+    assert cluster.heard("chat") == ["job failed (exit code 1)"]
     join(cluster, "n2", labels=LABELS)
     cluster.succeeds(job, target="n1" if failing == "n2" else "n2")
     assert await cluster.passes(20, step=10) == []
