@@ -26,6 +26,7 @@ from croncord.domain.runs.status import status
 from croncord.domain.runs.superseding import current_runs, fruitless_reruns, outdated_runs
 from croncord.domain.runs.wait import ReceivedFile
 from croncord.errors import Conflict, Invalid, NotFound
+from croncord.operations.nodes import return_command
 from croncord.operations.runs import RunView
 from croncord.protocol.ports import RunHistory, Vault
 from croncord.service.auth.rbac import Caller
@@ -44,6 +45,7 @@ from croncord.service.runs.views import with_business_date
 from croncord.service.runs.workflow_records import workflow_records, workflow_runs
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.awaited import is_returning
 from croncord.state.groups.fan_out_data import has_fan_out_data
 from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.groups.results import with_group_results
@@ -160,7 +162,8 @@ class RerunService:
                 hint="Wait for the run to finish, or kill it.",
             )
         lacks_node = has_lost_its_node(state, job, run)
-        if lacks_node and (run.upstream or run.group or run.target in state.nodes):
+        is_known = run.target in state.nodes or is_returning(state, run.target)
+        if lacks_node and (run.upstream or run.group or is_known):
             raise _node_is_gone(state, run)
         is_past = not run.is_open and run.nominal_time <= now and not lacks_node
         supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
@@ -394,6 +397,11 @@ def _superseded(rows: Iterable[Run]) -> Conflict:
 
 
 def _node_is_gone(state: ClusterState, run: Run) -> Conflict:
+    if is_returning(state, run.target):
+        return Conflict(
+            f"node {run.target} has not returned to the cluster",
+            hint=f"Let it join with `{return_command(run.target)}`, then rerun this.",
+        )
     where = "the job's target" if run.target in state.nodes else "the cluster"
     return Conflict(
         f"node {run.target} is no longer in {where}",

@@ -279,8 +279,9 @@ class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNod
         if state.has(Rule.AWAITED_NODES):  # the host that it has replaced may still be running
             stop_awaiting(state, node.name, self)
         del state.nodes[self.name]
-        close_for_former_nodes(state, state.failures.of_node(node.name))
+        # The record comes first: a node that it marks as awaited keeps its failures.
         ban_disk(state, node, self, has_deregistered=self.deregisters)
+        close_for_former_nodes(state, state.failures.of_node(node.name))
         state.workers.pop(node.name, None)
         if self.revokes_token:
             state.join_tokens.pop(node.join_token, None)

@@ -12,6 +12,7 @@ from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.state_client import has_caller_left
+from tests.support.backend.absent_nodes import abandon
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -199,6 +200,19 @@ async def test_a_rollout_continues_without_a_failed_node_that_left_the_target(ba
     with pytest.raises(Conflict, match="n1 is no longer in the job's target"):
         await run_again(backend, canary.id)
     assert await repair(backend, "extract") == ["extract", "extract", "load"]
+
+
+async def test_the_failure_of_an_awaited_node_stays_and_is_not_rerun_on_other_nodes(backend):
+    await backend.job("load", target={"every_node": True})
+    await backend.start("load")
+    failed = await backend.end("load", "failed", on="n1")
+    await backend.end_all()
+    await abandon(backend, "n1")
+    with pytest.raises(Conflict, match="n1 has not returned"):
+        await run_again(backend, failed.id)
+    [error] = await rerun_all(backend)
+    assert "`croncord cluster join-token --name n1`" in error
+    assert await backend.end_all() == []
 
 
 @pytest.mark.parametrize("shape", [{}, {"for_each": {"from": "extract"}}])
