@@ -29,7 +29,12 @@ from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.delegations.expecting import owners_at
 from croncord.state.failures.auto_pause import count_result
-from croncord.state.failures.recording import close_for_former_nodes, record_group, record_run
+from croncord.state.failures.recording import (
+    close_for_former_nodes,
+    close_outdated_silences,
+    record_group,
+    record_run,
+)
 from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.results import Ending, close_member
@@ -120,6 +125,7 @@ class Restoring:
                 _pass_over_known(state, job, history)
             else:
                 yield self._skip_gap(job)
+        close_outdated_silences(state)
         for run in list(state.lost.values()):
             if run.delegated_to:  # its node has the result, and reports it when it joins again
                 state.lost[run.id] = _with_local_replicas(run, beginning, history)

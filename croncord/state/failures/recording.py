@@ -507,6 +507,15 @@ def _hold(state: ClusterState, job: Job, step: Run) -> None:
         del held[next(iter(held))]
 
 
+def close_outdated_silences(state: ClusterState) -> None:
+    """Follow a restore, which can find the success of a later time than an unreported one."""
+    if not state.has(Rule.RETURNING_HOSTS):
+        return
+    for failure in [it for it in state.failures.values() if it.silence]:
+        if _is_done_since(state, failure):
+            _remove(state, failure)
+
+
 def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
     """Open failures for the steps that were skipped while this successful run counted as lost."""
     is_member = bool(run.group and run.target)

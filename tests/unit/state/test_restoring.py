@@ -251,6 +251,18 @@ def test_a_time_that_stays_lost_is_no_failure_if_a_later_run_has_succeeded():
     assert not cluster.state.failures
 
 
+@pytest.mark.parametrize(("reported", "failures"), [(-1, 0), (-2, 1)])
+def test_a_success_in_the_history_does_the_work_of_earlier_unreported_times(reported, failures):
+    cluster = Cluster("n1")
+    cluster.do(PutNode(at=NOON, node=node("w1", disk="old", level=LEVEL)))
+    cluster.add_job(autonomous=True, target=Target(nodes=("w1",)))
+    cluster.run_until(at(70))
+    lost = restored(cluster)[1][reported]
+    success = msgspec.structs.replace(lost, state=RunState.SUCCEEDED, reason=None, exit_code=0)
+    state, *_ = restored(cluster, history=Disk([success]))
+    assert len(state.failures) == failures
+
+
 def test_only_the_delegated_times_of_an_every_node_job_are_lost():
     cluster = Cluster("n1")
     cluster.do(PutNode(at=NOON, node=node("n1", level=LEVEL)))
