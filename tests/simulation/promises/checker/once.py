@@ -74,10 +74,13 @@ def was_abandoned(history, start):
     restores = [it for it in history.restores if left <= it.at <= back]
     if not all(_is_delegated_in_backup(history, start, it) for it in restores):
         return True
-    is_removed = any(node == start.node and left <= at <= back for node, at in history.removals)
+    removals = [at for node, at in history.removals if node == start.node and left <= at <= back]
+    # At an older feature level, a removal takes the job away for good.
+    if not all(history.setup_at(it).is_upgraded for it in removals):
+        return True
     jobs = (it.jobs.get(start.job_id) for it in history.setups_in(left, back))
     has_moved = len({it and it.placement for it in jobs}) > 1
-    return has_moved and (is_removed or bool(restores))
+    return has_moved and bool(removals or restores)
 
 
 def _is_delegated_in_backup(history, script, restore):
