@@ -162,8 +162,7 @@ class RerunService:
                 hint="Wait for the run to finish, or kill it.",
             )
         lacks_node = has_lost_its_node(state, job, run)
-        is_known = run.target in state.nodes or is_returning(state, run.target)
-        if lacks_node and (run.upstream or run.group or is_known):
+        if lacks_node and not _may_run_elsewhere(state, run):
             raise _node_is_gone(state, run)
         is_past = not run.is_open and run.nominal_time <= now and not lacks_node
         supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
@@ -356,6 +355,13 @@ def has_lost_its_node(state: ClusterState, job: Job, run: Run) -> bool:
     """Whether its work belongs to one node, on which the job no longer runs."""
     node = overlap_scope(job.spec.target, run.target)
     return bool(node) and not is_in_target(job.spec.target, state.nodes, node)
+
+
+def _may_run_elsewhere(state: ClusterState, run: Run) -> bool:
+    """Whether it is a run by itself, whose node has left the cluster for good."""
+    if run.upstream or run.group:
+        return False
+    return run.target not in state.nodes and not is_returning(state, run.target)
 
 
 def _on_current_target(
