@@ -65,7 +65,7 @@ class History(Protocol):
     """The run history and logs on this disk: those of the backup, or those that the node keeps."""
 
     def row(self, run_id: str) -> Run | None:
-        """Return a finished run's record, which is newer than the state's."""
+        """Return a finished run's record."""
 
     def newest(self, job_id: str, since: datetime | None, limit: int) -> list[Run]:
         """Return the records of a job's latest scheduled times, from `since` on."""
@@ -158,7 +158,7 @@ class Restoring:
         command = Command(at=beginning.at, by=BY_RESTORE)
         taken = iso_utc(beginning.backup_at)
         for run in list(state.open_runs.values()):
-            if row := self._history.row(run.id):
+            if row := _newer_record(run, beginning, self._history):
                 self._replayed.add(row.id)
                 self._replay(row)
                 continue
@@ -280,8 +280,16 @@ def _forget_active_work(state: ClusterState) -> None:
     state.external_runs.clear()  # their results may have gone to the old cluster
 
 
+def _newer_record(run: Run, beginning: RestoreParameters, history: History) -> Run | None:
+    row = history.row(run.id)
+    # A lost run can be open again, as for a retry. The history has its loss until it ends.
+    if row and row.state is RunState.LOST and _ended_at(row) < beginning.backup_at:
+        return None
+    return row
+
+
 def _with_local_replicas(row: Run, beginning: RestoreParameters, history: History) -> Run:
-    newer = history.row(row.id)
+    newer = _newer_record(row, beginning, history)
     return newer or on_disk_of(row, beginning.nodes[0].name, history.holds)
 
 

@@ -83,6 +83,19 @@ def _put_node(name):
     return PutNode(at=NOON, node=node(name, disk="new-disk"))
 
 
+def test_a_loss_from_before_the_backup_does_not_replace_the_failure_that_followed_it():
+    cluster = Cluster("n1")
+    cluster.trigger(cluster.add_job("load", "@manual", retries=Retries(count=1)))
+    cluster.decide()
+    [run] = cluster.claim_all()
+    lost = msgspec.structs.replace(run, state=RunState.LOST, finished_at=cluster.now)
+    cluster.now = at(100)
+    cluster.finish(run, RunState.FAILED)
+    state, [row], _ = restored(cluster, history=Disk([lost]))
+    assert (row.state, row.exit_code) == (RunState.FAILED, 1)
+    assert state.recent[row.job_id] == (row,)
+
+
 def test_runs_that_were_open_are_closed_and_nothing_follows_from_them():
     cluster = Cluster("n1")
     running = cluster.add_job("running", "@manual", retries=Retries(count=3))
