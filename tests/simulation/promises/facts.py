@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
+NEWEST_LEVEL = 7
 MARGIN = 5
 """A change this close to a scheduled time may or may not apply to it."""
 RESPONSE_SECONDS = 20
@@ -88,7 +89,12 @@ class Setup:
     channels_by_tag: dict[str, tuple[str, ...]] = field(default_factory=dict)
     receivers: dict[str, str] = field(default_factory=dict)
     """By channel, the host to which it sends."""
-    is_upgraded: bool = False
+    level: int = 0
+    """The cluster's feature level."""
+
+    @property
+    def is_upgraded(self):
+        return self.level == NEWEST_LEVEL
 
 
 class Start(NamedTuple):

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.feature_level import LEVEL
 from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.cluster.awaited import awaited_node
 from croncord.state.notifications.outbox import MUTES
@@ -124,7 +123,7 @@ def _setup_of(world):
         default_channels=rule.channels,
         channels_by_tag={it.tag: it.channels for it in rule.routes},
         receivers={it.name: it.shown.split("/")[2] for it in state.channels.values()},
-        is_upgraded=state.level == LEVEL,
+        level=state.level,
     )
 
 

@@ -5,9 +5,8 @@ from typing import NamedTuple
 
 from tests.simulation.promises import actions, jobs
 from tests.simulation.promises.actions import Draw, Step, step
-from tests.simulation.promises.facts import DAY, HOUR, MINUTE, times_of, when
+from tests.simulation.promises.facts import DAY, HOUR, MINUTE, NEWEST_LEVEL, times_of, when
 
-NEWEST_LEVEL = 7
 _SETUP_SECONDS = 3.0
 
 

@@ -70,6 +70,9 @@ def _has_not_run(history, record):
     if record.state != "skipped":
         has_not_run = record.state in ("missed", "lost") or record.reason == "start_failed"
         return has_not_run and record.reason != "deleted"
+    upstream = history.records.get(record.upstream)
+    if record.reason == "dependency_failed" and upstream and upstream.state == "succeeded":
+        return True
     # Exception: a user has decided so, or another run or failure stands for it.
     if record.reason not in ("paused", "cluster_paused"):
         return record.reason not in _EXPLAINED_SKIPS

@@ -1,5 +1,6 @@
 """Each reachable channel learns of each problem that is routed to it in ten minutes, and of its end."""
 
+import math
 from collections import Counter
 
 from tests.simulation.promises.facts import HOUR, MINUTE, Violation
@@ -18,7 +19,9 @@ def unheard(history, look, owed, now):
         if receiver.fault:
             continue
         for it in look.problems:
-            if receiver.subject(it.key) in receiver.open or not _is_routed(history, it, channel):
+            if receiver.subject(it.key) in receiver.open or not _is_routed(
+                history.setup, it, channel
+            ):
                 continue
             is_quiet = _is_silenced(history, it, owed, now) or _is_old(history, it, channel)
             if not is_quiet and not _is_named_by_outage(history, receiver, it, owed):
@@ -31,8 +34,7 @@ def unheard(history, look, owed, now):
                 yield Violation(NOTIFIED, "end", f"{host} still has {subject}"), limit
 
 
-def _is_routed(history, problem, channel):
-    setup = history.setup
+def _is_routed(setup, problem, channel):
     job = setup.jobs.get(problem.job_id)
     if job is None:
         return channel in setup.default_channels and problem.key != f"channel/{channel}"
@@ -68,7 +70,10 @@ def _is_old(history, problem, channel):
     has_moved = len(hosts - {None}) > 1
     job = history.setup.jobs.get(problem.job_id)
     is_counted = problem.kind == "failure" and job.after_failures > 1
-    return problem.kind == "no_node" or has_moved or is_counted
+    # Feature level 5 does not record which channels have received an alert.
+    oldest = (it for it in history.setups_in(MINUTE, math.inf) if it.level == 5)
+    is_rerouted = not all(_is_routed(it, problem, channel) for it in oldest)
+    return problem.kind == "no_node" or has_moved or is_counted or is_rerouted
 
 
 def _is_named_by_outage(history, receiver, problem, owed):

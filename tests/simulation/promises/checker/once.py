@@ -166,7 +166,10 @@ def _has_cause(history, records, record):
         return any(record.job_id not in it.jobs for it in history.setups_in(begin, end))
     if record.reason == "dependency_failed":
         upstream = records.get(record.upstream)
-        return upstream is None or upstream.state != "succeeded"
+        if upstream is None or upstream.state != "succeeded":
+            return True
+        _, reported = history.absence(upstream.node, upstream.finished)
+        return record.finished < reported  # it was lost then
     if record.reason in ("overlap", "queue_full", "replaced"):
         own = (it for it in records.values() if it.job_id == record.job_id and it is not record)
         return any(it.time <= end and it.finished >= begin and _has_waited(it) for it in own)
