@@ -62,8 +62,9 @@ class Job:
     may_overlap: bool
     is_heartbeat: bool
     is_every_node: bool
-    placement: object
-    """Where it runs, and who starts it."""
+    is_autonomous: bool
+    nodes: tuple[str, ...]
+    """Those that its target names."""
     upstream: str
     is_adopted: bool
     is_moving: bool
@@ -75,6 +76,11 @@ class Job:
     @property
     def tag(self) -> str:
         return self.name.partition("-")[0]
+
+    @property
+    def placement(self) -> object:
+        """Where it runs, and who starts it."""
+        return self.nodes, self.is_every_node, self.is_autonomous
 
 
 @dataclass(frozen=True)
