@@ -237,6 +237,7 @@ class Worker:
         self._attachment.on_python_shim_expected = self._execution.runner.expect_python_shims
         self._attachment.on_duplicate = duplicate.update
         self._attachment.has_autonomous_jobs = (settings.data_dir / AUTONOMOUS_STORE).exists
+        self._attachment.has_unreported_times = self._agent.has_unreported_times
         self._is_dismissed = asyncio.Event()
         self._must_stop = asyncio.Event()
         self.starts_again = False

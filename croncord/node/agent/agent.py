@@ -278,6 +278,10 @@ class Agent:
         """Return the number of attempts whose results are not committed."""
         return len(self._tasks)
 
+    def has_unreported_times(self) -> bool:
+        """Check whether the cluster has yet to confirm a time of an autonomous job."""
+        return self._local is not None and self._local.has_entries
+
     def terminate(self, grace_seconds_max: int) -> None:
         """Terminate the launched scripts for a shutdown. Call it again for those that start later."""
         state = self._replica.state
@@ -298,7 +302,7 @@ class Agent:
         """Check whether any run is claimed, running or unreported, or that is not yet known."""
         if not self._is_caught_up or self._claiming is not None or self._tasks:
             return True
-        if self._local is not None and self._local.has_entries:
+        if self.has_unreported_times():
             return True
         is_claimed = any(run.state is not RunState.PENDING for run in self._mine().values())
         return is_claimed or not self._results.is_empty

@@ -120,6 +120,7 @@ class Attachment:
         self.on_duplicate: Callable[[bool], None] = lambda _: None
         """Called with True when the cluster refuses this copy, and False when that has ended."""
         self.has_autonomous_jobs: Callable[[], bool] = bool
+        self.has_unreported_times: Callable[[], bool] = bool
         self._refused: tuple[float, float] | None = None
         """The first and last refusal as a duplicate since the last connection."""
         self._state = ClusterState()
@@ -208,8 +209,8 @@ class Attachment:
 
     def has_reported_all(self) -> bool:
         """Whether the cluster is known to have this worker's autonomous runs."""
-        delegations = self._state.delegations.values()
-        return self.link is not None and not any(it.has_backlog for it in delegations)
+        # A link alone proves nothing: a member that lags accepts a removed worker for a moment.
+        return self.link is not None and not self.has_unreported_times()
 
     def ahead_of_leader_ms(self) -> int:
         """Return how far this host's clock is ahead of the leader's, as last measured."""

@@ -163,6 +163,20 @@ async def test_removed_worker_exits_when_it_reconnects_and_reports_after_its_joi
     assert s.results(*tens(10, 50), 90, 100) == RAN
 
 
+@case()
+async def test_removed_worker_keeps_its_runs_if_it_has_only_just_connected(s):
+    s.w1.cut_off()
+    await s.at(55)
+    s.w1.reconnect()
+    await s.until(lambda: s.w1.attachment.link)
+    await s.do(RemoveNode, name="w1", force=True)
+    await s.until(lambda: not s.w1.is_up)
+    await s.at(85)
+    await s.w1.join_again()
+    await s.at(105)
+    assert s.results(*tens(10, 50)) == RAN
+
+
 @case(schedule=every(120), script="play 40 100 0")
 async def test_worker_that_is_removed_during_a_run_reports_its_result_after_its_join(s):
     await s.at(125)

@@ -197,6 +197,7 @@ class WorkerNode(HostNode):
             **options,
         )
         self.clock_watch = link
+        link.has_unreported_times = self.agent.has_unreported_times
         self._spawn(self.life, "attachment", link.run(self._measure))
         self._spawn(self.life, "agent", self.agent.run())
         self._spawn(self.life, "introduction", self._introduce())

@@ -295,6 +295,7 @@ class WorkerHost(HostWithFiles):
             vault=SecretVault(credentials.session_key),
             **host.agent_options(rng),
         )
+        link.has_unreported_times = self.agent.has_unreported_times
         self._spawn(self.life, "attachment", link.run(self._measure))
         self._spawn(self.life, "agent", self.agent.run())
         self._spawn(self.life, "introduction", self._introduce())
