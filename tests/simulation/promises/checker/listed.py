@@ -72,7 +72,8 @@ def _has_not_run(history, record):
         return has_not_run and record.reason != "deleted"
     upstream = history.records.get(record.upstream)
     if record.reason == "dependency_failed" and upstream and upstream.state == "succeeded":
-        return True
+        # Exception: a user had deleted the step when that late result came.
+        return all(record.job_id in it.jobs for it in history.setups_in(record.finished, math.inf))
     # Exception: a user has decided so, or another run or failure stands for it.
     if record.reason not in ("paused", "cluster_paused"):
         return record.reason not in _EXPLAINED_SKIPS

@@ -42,7 +42,7 @@ def _may_repeat(history, first, second):
             return True
     if first.node == second.node or first.time is None:
         return False
-    jobs = history.versions_of(first.job_id, first.time, second.began)
+    jobs = history.versions_of(first.job_id, first.time - MARGIN, second.began)
     is_for_each_node = any(it.is_every_node for it in jobs)
     return is_for_each_node or was_abandoned(history, first) or was_abandoned(history, second)
 
@@ -168,15 +168,21 @@ def _has_cause(history, records, record):
         upstream = records.get(record.upstream)
         if upstream is None or upstream.state != "succeeded":
             return True
-        _, reported = history.absence(upstream.node, upstream.finished)
-        return record.finished < reported  # it was lost then
+        return record.finished < _reported_at(history, upstream)  # it was lost then
     if record.reason in ("overlap", "queue_full", "replaced"):
         own = (it for it in records.values() if it.job_id == record.job_id and it is not record)
-        return any(it.time <= end and it.finished >= begin and _has_waited(it) for it in own)
+        active = (it for it in own if it.time <= end and _reported_at(history, it) >= begin)
+        return any(map(_has_waited, active))
     if record.state == "killed":
         name = history.setup.jobs[record.job_id].name if record.job_id in history.setup.jobs else ""
         return any(name in ("", job) and begin <= at for job, at in history.kills)
     return True
+
+
+def _reported_at(history, record):
+    if record.state not in ("succeeded", "failed", "timed_out") or not record.node:
+        return record.finished
+    return history.absence(record.node, record.finished)[1]
 
 
 def _has_waited(record):
