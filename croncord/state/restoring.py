@@ -121,10 +121,10 @@ class Restoring:
         for job in sorted(state.jobs.values(), key=lambda job: job.id):
             if after_end_delay(job.spec):
                 _drop_past_time(state, job, beginning, history)
-            elif beginning.catch_up:
-                _pass_over_known(state, job, history)
-            else:
-                yield self._skip_gap(job)
+            elif not beginning.catch_up:
+                yield self._skip_gap(job, until=beginning.at)
+            elif known := _last_known_time(state, job, history):
+                yield self._skip_gap(job, until=known)
         close_outdated_silences(state)
         for run in list(state.lost.values()):
             if run.delegated_to:  # its node has the result, and reports it when it joins again
@@ -232,16 +232,16 @@ class Restoring:
                 note_received(state, delivery, at)
             del state.deliveries[delivery.id]
 
-    def _skip_gap(self, job: Job) -> list[Run]:
+    def _skip_gap(self, job: Job, *, until: datetime) -> list[Run]:
         """Advance the job. Runs due since the backup are skipped, unless the history has a result."""
         state, beginning, history = self._state, self._beginning, self._history
-        if job.next_due is None or job.next_due > beginning.at:
+        if job.next_due is None or job.next_due > until:
             return []
         most = min(job.spec.retention.runs or beginning.rows_per_job, beginning.rows_per_job)
         newest: deque[datetime] = deque(maxlen=most)
         next_due = None
         for tick in Timetable(job, state.calendars).undecided():
-            if tick > beginning.at:
+            if tick > until:
                 next_due = tick
                 break
             newest.append(tick)
@@ -337,14 +337,14 @@ def _targets(state: ClusterState, job: Job) -> list[str]:
     return [it.name for it in expected_nodes(job, state)] or [""]
 
 
-def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
-    """Advance the job past scheduled times that are already in the backup's run history."""
-    targets = _targets(state, job)
+def _last_known_time(state: ClusterState, job: Job, history: History) -> datetime | None:
+    """Return the last of the job's next times that the run history has, for any of its nodes."""
+    targets, last = _targets(state, job), None
     for tick in Timetable(job, state.calendars).undecided():
         if all(history.row(tick_run_id(job, tick, target)) is None for target in targets):
-            state.put_job(msgspec.structs.replace(job, next_due=tick))
-            return
-    state.put_job(msgspec.structs.replace(job, next_due=None))
+            break
+        last = tick
+    return last
 
 
 def _drop_past_time(

@@ -276,6 +276,16 @@ def test_a_success_in_the_history_does_the_work_of_earlier_unreported_times(repo
     assert len(state.failures) == failures
 
 
+def test_catching_up_records_the_other_nodes_of_a_time_that_one_has_finished():
+    cluster = Cluster("n1", "n2")
+    job = cluster.add_job(target=Target(every_node=True))
+    first = restored(cluster)[1][0]
+    success = msgspec.structs.replace(first, state=RunState.SUCCEEDED, reason=None, exit_code=0)
+    state, rows, _ = restored(cluster, history=Disk([success]), catch_up=True)
+    assert (told(rows), rows[0].target) == ([("12:01", "skipped", "restored")], "n2")
+    assert state.jobs[job.id].next_due == at(120)
+
+
 def test_only_the_delegated_times_of_an_every_node_job_are_lost():
     cluster = Cluster("n1")
     cluster.do(PutNode(at=NOON, node=node("n1", level=LEVEL)))
