@@ -119,12 +119,7 @@ class Restoring:
                 self._replay(row)
         _forget_active_work(state)
         for job in sorted(state.jobs.values(), key=lambda job: job.id):
-            if after_end_delay(job.spec):
-                _drop_past_time(state, job, beginning, history)
-            elif not beginning.catch_up:
-                yield self._skip_gap(job, until=beginning.at)
-            elif known := _last_known_time(state, job, history):
-                yield self._skip_gap(job, until=known)
+            yield from self._advance(job)
         close_outdated_silences(state)
         for run in list(state.lost.values()):
             if run.delegated_to:  # its node has the result, and reports it when it joins again
@@ -232,8 +227,18 @@ class Restoring:
                 note_received(state, delivery, at)
             del state.deliveries[delivery.id]
 
+    def _advance(self, job: Job) -> Iterator[list[Run]]:
+        """Move a job past the times that the restored cluster must not start."""
+        state, beginning, history = self._state, self._beginning, self._history
+        if after_end_delay(job.spec):
+            _drop_past_time(state, job, beginning, history)
+        elif not beginning.catch_up:
+            yield self._skip_gap(job, until=beginning.at)
+        elif known := _last_known_time(state, job, history):
+            yield self._skip_gap(job, until=known)
+
     def _skip_gap(self, job: Job, *, until: datetime) -> list[Run]:
-        """Advance the job. Runs due since the backup are skipped, unless the history has a result."""
+        """Skip the job's runs from the backup to `until`, unless the history has their results."""
         state, beginning, history = self._state, self._beginning, self._history
         if job.next_due is None or job.next_due > until:
             return []
