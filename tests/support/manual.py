@@ -8,8 +8,12 @@ from tests import ROOT
 DOCS = ROOT / "docs"
 
 
+def code_in(text):
+    """Return the code blocks of some Markdown, except those marked `text`, which show output."""
+    found = re.findall(r"```(\w*)\n(.*?)```", text, re.DOTALL)
+    return [textwrap.dedent(block).strip() for language, block in found if language != "text"]
+
+
 def blocks(page, heading):
     """Return the code blocks under a heading of the manual."""
-    section = re.split(r"\n##+ ", (DOCS / page).read_text().split(f"# {heading}\n")[1])[0]
-    found = re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
-    return [textwrap.dedent(block).strip() for block in found]
+    return code_in(re.split(r"\n##+ ", (DOCS / page).read_text().split(f"# {heading}\n")[1])[0])
