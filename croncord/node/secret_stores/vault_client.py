@@ -1,4 +1,8 @@
-"""Reads KV secrets and dynamic credentials from Vault or OpenBao."""
+"""Reads KV secrets and dynamic credentials from Vault or OpenBao.
+
+Concurrent attempts share one read of a secret that has no lease. Until its first read, any path
+without `/data/` counts as dynamic.
+"""
 
 import asyncio
 from collections.abc import Iterable

@@ -5,6 +5,10 @@ Vault revokes a lease together with the token that created it. Therefore:
 - A replaced token is renewed until its last lease has ended, and only then revoked.
 - A lease is created with a fresh token, so that the run gets nearly the token's whole maximum TTL.
 - A token with limited uses creates one lease, and keeps its other uses for its own renewal.
+
+The node also logs in again when Vault denies a path, because the role may have a new policy. Neither
+a denial nor a lease replaces a token that is younger than a minute and than a tenth of its TTL, and
+the token stays if that login fails. A lease does not replace a periodic token.
 """
 
 import asyncio
