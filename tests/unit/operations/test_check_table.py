@@ -77,4 +77,4 @@ def test_the_manual_has_every_check_and_every_kind_with_its_delay():
         delay = {60: "an hour", 1440: "a day"}.get(minutes, f"{minutes} minutes")
         when = f"after {delay}" if minutes else "at once"
         assert f"`{rule.kind}` {when}" in checks[name]
-    assert rows("operate/problems.md").keys() == KINDS.keys()
+    assert rows("reference/problems.md").keys() == KINDS.keys()
