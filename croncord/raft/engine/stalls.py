@@ -3,7 +3,15 @@
 The scheduler runs on the event loop, but heartbeats come from the consensus thread, so a stalled
 leader would otherwise stay leader and schedule nothing. These rules need no new message type, so
 they work with peers of every release. Times are multiples of the longest election timeout, 2 s by
-default.
+default. With that default, these rules keep leadership stable:
+
+- A stalled node declines leadership. If all voters are stalled, or there is only one, the leader
+  stays.
+- A stalled node starts an election only if the cluster has had no leader for 10 seconds.
+- After each transfer, the same node waits twice as long before the next, from 3 up to 48 seconds.
+  Ten minutes without a stall reset this time.
+- Startup, loading a snapshot, and a freeze of the whole process or virtual machine do not count as
+  a stall.
 """
 
 import logging

@@ -44,7 +44,7 @@ class DebianTree:
     def install(self, package, *, online=False):
         """Install a package with the manual's command, and confirm apt's question."""
         shutil.copy(package, self.path / "root/croncord_new.deb")
-        command = blocks("operate/install.md", "Debian")[0].replace("…", "new")
+        command = blocks("start/install.md", "Install the package")[0].replace("…", "new")
         return self.shell(command, online=online, stdin="y\n")
 
     def with_node(self, script):
