@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import runpy
 import shlex
 import shutil
@@ -15,6 +14,7 @@ from msgspec import inspect
 
 from croncord.domain.model import JobSpec
 from tests import ROOT
+from tests.support.manual import blocks
 from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, free_ports
 from tests.support.nodes.tls_fleet import TlsFleet
 from tests.support.nodes.tuned_nodes import STEADY, tuned
@@ -88,8 +88,7 @@ def results(ansible, tmp_path):
 
 
 def test_the_playbook_of_the_manual_changes_nothing_on_its_second_run(node, ansible, tmp_path):
-    page = (ROOT / "docs/automate/ansible.md").read_text()
-    playbook, commands = re.findall(r"```\w*\n(.*?)```", page, re.DOTALL)
+    playbook, commands = blocks("automate/job-files.md", "Jobs in Ansible")
     preview, apply = commands.splitlines()
     ansible(f"ansible-galaxy collection install {ROOT / 'deploy/ansible'}")
     (tmp_path / "jobs.yml").write_text(playbook)

@@ -10,7 +10,7 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.client import waiting
-from tests.support.manual import DOCS
+from tests.support.manual import DOCS, code_in
 from tests.support.nodes.fleet import Fleet, wait_for
 from tests.support.prerequisites import needs
 
@@ -27,7 +27,7 @@ def fleet(tmp_path):
 
 
 def code_of(page):
-    return re.findall(r"^```\w*\n(.*?)^```$", (DOCS / page).read_text(), re.DOTALL | re.MULTILINE)
+    return code_in((DOCS / page).read_text())
 
 
 def follow(fleet, blocks, directory):
@@ -37,7 +37,7 @@ def follow(fleet, blocks, directory):
         "CRONCORD_URL": fleet.nodes[0].url,
         "CRONCORD_TOKEN": fleet.token_file.read_text().strip(),
     }
-    command = ["bash", "-eo", "pipefail", "-c", "".join(blocks)]
+    command = ["bash", "-eo", "pipefail", "-c", "\n".join(blocks)]
     done = subprocess.run(
         command, cwd=directory, env=variables, capture_output=True, text=True, check=False
     )
@@ -51,16 +51,30 @@ def wait_until_killed(node, job):
     wait_for(lambda: "killed" in states(), what="the killed run")
 
 
-def test_quick_start(fleet, tmp_path):
-    serve, *blocks = code_of("start/quick-start.md")
-    assert serve == "croncord serve\n"
-    status, output = follow(fleet, blocks, tmp_path)
+def test_first_job_and_its_schedule(fleet, tmp_path):
+    status, output = follow(fleet, code_of("start/first-job.md"), tmp_path)
     assert status == 0, output
     (node,) = fleet.nodes
     assert output.count(f"hello from {node.name}\n") >= 2  # when followed, and in its logs
     assert "hello again" in node.get("/api/v1/jobs/hello")["script"]
-    assert node.get("/api/v1/jobs/slow")["script"].strip() == "sleep 600"
-    wait_until_killed(node, "slow")
+    assert "slow killed (requested)" in output
+    assert [it["name"] for it in node.get("/api/v1/deleted-jobs")["items"]] == ["slow"]
+
+    status, output = follow(fleet, code_of("start/schedules.md"), tmp_path)
+    assert status == 0, output
+    assert "schedule: added 0 8 * * MON-FRI; removed 30 6 * * *" in output
+    assert "Paused hello." in output
+    assert not node.get("/api/v1/jobs/hello")["paused"]
+
+
+def test_scripts(fleet, tmp_path):
+    status, output = follow(fleet, code_of("start/scripts.md"), tmp_path)
+    assert status == 0, output
+    (node,) = fleet.nodes
+    assert f"Checking /usr/share/doc on {node.name}\n" in output
+    (path,) = re.findall(r"^/usr/local/sbin:.*\n", output, re.MULTILINE)
+    assert path in (DOCS / "start/scripts.md").read_text()
+    assert node.get("/api/v1/jobs/disk-usage")["script"] == (tmp_path / "disk-usage.sh").read_text()
 
 
 def test_api_with_curl(fleet, tmp_path):

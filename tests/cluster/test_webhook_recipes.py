@@ -1,4 +1,4 @@
-"""The shell recipes of docs/automate/webhooks.md, run as written against real nodes."""
+"""The shell recipes of the guide and the reference for webhooks, run as written against real nodes."""
 
 import hashlib
 import hmac
@@ -17,7 +17,7 @@ from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
-GUIDE = (ROOT / "docs/automate/webhooks.md").read_text()
+GUIDE = "".join((ROOT / f"docs/{it}/webhooks.md").read_text() for it in ("automate", "reference"))
 WITH_CURL, WITH_JQ = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 recipes = pytest.mark.parametrize("recipe", [WITH_CURL, WITH_JQ], ids=["curl", "jq"])
 VERSION = "1.4.2+build5"
