@@ -2,6 +2,7 @@
 
 import argparse
 import shlex
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from functools import partial
@@ -42,7 +43,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "list the open problems, such as failures, late jobs and down nodes",
         example="croncord problem list\ncroncord problem list --kind late --json",
         if_stale="without a quorum, this list lacks all newer problems, "
-        "including the lost quorum and nodes that are down. To see those, run: croncord cluster status",
+        "including the lost quorum and nodes that are down. To see those, run: croncord status",
     )
     listing.add_argument("--kind", action="append", help="only this kind, such as late; repeatable")
     listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")
@@ -259,18 +260,25 @@ def _print_problems(found: ops.OpenProblemPage) -> None:
         echo("No open problems.")
     consequences: dict[str, list[ops.OpenProblem]] = {it.key: [] for it in found.items}
     causes: list[ops.OpenProblem] = []
+    problems_of = Counter(it.job_id for it in found.items)
     for it in found.items:
         consequences.get(it.caused_by, causes).append(it)
     for it in causes:
         heading, caused = fmt.printable(f"{it.name} {it.summary}"), consequences[it.key]
         is_acknowledged = all(each.acknowledged_at for each in (it, *caused))
         echo(heading if is_acknowledged else paint(heading, "yellow"))
-        for line in _problem_details(it, caused, now):
+        # A job's name selects its only problem.
+        needs_key = not it.job_id or problems_of[it.job_id] > 1
+        for line in _problem_details(it, caused, now, needs_key=needs_key):
             echo(f"  {fmt.cell(line)}")
 
 
 def _problem_details(
-    problem: ops.OpenProblem, consequences: Sequence[ops.OpenProblem], now: datetime
+    problem: ops.OpenProblem,
+    consequences: Sequence[ops.OpenProblem],
+    now: datetime,
+    *,
+    needs_key: bool,
 ) -> Iterator[str]:
     """Yield the lines below a problem's heading."""
     if problem.detail:
@@ -278,12 +286,13 @@ def _problem_details(
     if jobs := sorted({it.name for it in consequences}):
         yield f"This affects {fmt.plural(len(jobs), 'job')}: {named(jobs, shown=_JOBS_NAMED)}"
         yield f"For the problems of one job: croncord problem list --job {shlex.quote(jobs[0])}"
-    facts = [problem.key]
+    facts = [problem.key] if needs_key else []
     if problem.since:
         facts.append(f"began {fmt.when(problem.since, now)}")
     if problem.muted:
         facts.append("muted")
-    yield ", ".join(facts)
+    if facts:
+        yield ", ".join(facts)
     if problem.notification:
         yield problem.notification
     if problem.acknowledged_at:

@@ -30,13 +30,14 @@ from croncord.cli.output import (
 )
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_old_name, add_verb, at_least_one
 from croncord.client.http import Transport
+from croncord.domain.health import named
 from croncord.domain.jobs.field_table import unusual
 from croncord.domain.model import JobSpec, Misfire
 from croncord.domain.runs.status_style import look
 from croncord.operations import jobs as ops
 from croncord.operations.job_definition import JobMisfire, JobNotify, JobParameter, JobTarget
 
-_BASIC: Final = "create list show edit run logs history kill pause resume delete restore"
+_BASIC: Final = "create list show edit run logs history why kill pause resume delete restore"
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -180,10 +181,12 @@ def _schedule(job: ops.JobAnswer) -> str:
     if job.heartbeat and job.schedule == "@manual":
         period = job.expect_within_seconds
         return f"ping every {fmt.span(period)}" if period else "heartbeat"
-    schedule = fmt.cell(job.schedule)
-    if not job.target.on_boot:
-        return schedule
-    return "at boot" if schedule == "@manual" else f"{schedule}, at boot"
+    triggers = [] if job.schedule == "@manual" else [fmt.cell(job.schedule)]
+    if job.after:
+        triggers.append(fmt.printable(f"after {named([it.job for it in job.after], shown=2)}"))
+    if job.target.on_boot:
+        triggers.append("at boot")
+    return ", ".join(triggers) or "@manual"
 
 
 def _last_run(job: ops.JobAnswer, now: datetime) -> str:
@@ -277,11 +280,10 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
         f"{fmt.size(len(job.script.encode()))}; print it with `croncord job show NAME --script`"
     )
     return [
-        ("id", job.id),
         ("description", fmt.cell(job.description)),
         ("owner", fmt.cell(job.owner)),
         ("tags", fmt.cell(job.tags)),
-        ("schedule", _schedule(job) if job.heartbeat else fmt.cell(job.schedule)),
+        ("schedule", _own_schedule(job)),
         *((("runs after", fmt.upstream(job)),) if job.after else ()),
         ("time zone", job.timezone),
         ("DST policy", _unless_default(job.dst, _DEFAULTS.dst)),
@@ -308,10 +310,18 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
             (title.lower(), fmt.cell(value))
             for title, value in unusual(msgspec.to_builtins(job), but=_SHOWN)
         ),
+        ("id", job.id),
         ("version", f"{job.version}, by {fmt.cell(job.updated_by)}"),
         ("updated", fmt.absolute(job.updated_at, now)),
         *source_facts(job, now),
     ]
+
+
+def _own_schedule(job: ops.JobAnswer) -> str:
+    if job.heartbeat:
+        return _schedule(job)
+    has_other_trigger = job.after or job.target.on_boot
+    return "-" if job.schedule == "@manual" and has_other_trigger else fmt.cell(job.schedule)
 
 
 def _unless_default(value: str, default: str) -> str:
@@ -330,6 +340,8 @@ def _describe_late_alert(job: ops.JobAnswer) -> str:
 def _describe_notifications(notify: JobNotify) -> str:
     if notify.muted:
         return "muted"
+    if not (notify.on or notify.channels):
+        return "-"
     kinds = fmt.printable(", ".join(notify.on)) or "default events"
     channels = fmt.printable(", ".join(notify.channels)) or "default channels"
     return f"{kinds}; to {channels}"

@@ -365,12 +365,12 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("anomaly", fmt.cell(run.unusual)),
         ("waiting for", fmt.cell(run.waits_for)),
         ("scheduled", fmt.absolute(run.nominal_time, now)),
-        ("business date", fmt.cell(run.business_date)),
+        ("business date", _unusual_business_date(run)),
         ("trigger", fmt.cell(run.trigger)),
         ("requested by", fmt.cell(run.by)),
         ("approved by", fmt.cell(run.approval and run.approval.by)),
         ("released by", fmt.cell(run.wait and run.wait.released_by)),
-        ("attempt", fmt.cell(run.attempt)),
+        ("attempt", str(run.attempt) if run.attempt > 1 else "-"),
         *((f"attempt {it.number} error", fmt.cell(it.error)) for it in run.attempts if it.error),
         ("started", fmt.absolute(run.started_at, now)),
         ("start delay", fmt.took(run.lateness_ms)),
@@ -397,6 +397,11 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ),
         ("kill", _describe_kill(run, now)),
     ]
+
+
+def _unusual_business_date(run: RunView) -> str:
+    is_scheduled_date = run.business_date == run.nominal_time.partition("T")[0]
+    return "-" if is_scheduled_date else fmt.cell(run.business_date)
 
 
 def _execution_facts(execution: ExecutionView | None) -> list[tuple[str, str]]:

@@ -69,8 +69,8 @@ def print_preview(args: argparse.Namespace, items: Sequence[PlannedMove], empty:
     columns: list[Column[PlannedMove]] = [
         Column("ID", lambda it: fmt.cell(it.id)),
         Column("RESULT", _result, colour=lambda it: _COLOURS.get(it, "")),
-        Column("JOB", _job),
-        Column("USER", lambda it: fmt.cell(it.user)),
+        Column("JOB", _job, priority="essential"),
+        Column("USER", lambda it: fmt.cell(it.user), priority="essential"),
         Column("SCHEDULE", lambda it: fmt.cell(it.schedule), priority="high", wraps=True),
         Column("FILE", lambda it: fmt.cell(it.file), priority="low"),
         Column("COMMAND", lambda it: fmt.cell(it.command), priority="essential", wraps=True),

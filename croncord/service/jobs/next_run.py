@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import Job, join_names
+from croncord.domain.model import Job, Target, join_names
 from croncord.domain.reasons import REASONS
 from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -63,6 +63,8 @@ def _where_next(state: ClusterState, job: Job, where: PlacementView) -> str:
         return f"but no node is available; {where.text}"
     if target.every_node:
         return f"on each of {names}; {where.text}"
+    if target.strategy == Target().strategy:
+        return f"on one of {names}; {where.text}"
     return f"on one of {names} (selected by the {target.strategy} strategy); {where.text}"
 
 

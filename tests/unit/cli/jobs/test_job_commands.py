@@ -18,6 +18,14 @@ def script(tmp_path):
     return str(path)
 
 
+def test_a_workflow_step_is_listed_with_its_upstream_job(croncord, node):
+    node.do(node.backend.job("extract", schedule="0 1 * * *"))
+    assert croncord("job", "create", "load", "--command", "true", "--after", "extract")[0] == 0
+    listed, shown = croncord("job", "list", "load")[1], croncord("job", "show", "load")[1]
+    assert "  after extract  " in listed
+    assert "@manual" not in listed + shown
+
+
 def test_a_job_is_created_shown_and_listed(croncord, node, script):
     status, out, _ = croncord(
         "job", "create", "backup", "--schedule", "30 2 * * *", "--tz", "Europe/Berlin",
@@ -64,7 +72,7 @@ def test_a_job_is_created_shown_and_listed(croncord, node, script):
     _, out, _ = croncord("job", "show", "backup")
     assert out.startswith("backup is paused.\n")
     assert "A=1=2" in out
-    assert "default events; to default channels" in out
+    assert "notifications" not in out
     assert croncord("job", "show", "backup", "--script")[1] == "#!/bin/sh\necho done\n"
 
 
