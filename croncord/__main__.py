@@ -60,7 +60,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if "_ARGCOMPLETE" in os.environ:
         complete(NOUNS)
     if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
-        hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 cluster status"
+        hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 status"
         return report(ConfigError("nodes run on Linux only", hint=hint))
     return run_command(given, NOUNS)
 

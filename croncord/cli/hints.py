@@ -1,233 +1,354 @@
-"""Hints for unknown commands, options and choices: by meaning first, then by spelling.
+"""Hints for a mistyped command line. Where possible, a hint is the whole command to run instead.
 
-A hint names only what the command has, and a guess at the meaning must fit the other arguments.
+Such a command is one that the parser accepts, and it keeps the user's other arguments. Guesses at
+the meaning come before corrections of the spelling.
 """
 
 import argparse
-import contextlib
-import io
+import re
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from pathlib import Path
 from typing import Final
 
+from croncord.cli import guesses
+from croncord.cli.command_tree import (
+    Rejected,
+    actions_of,
+    arguments_of,
+    command_of,
+    current_names,
+    example_of,
+    options_of,
+    try_parsing,
+    verbs_of,
+)
 from croncord.text.parsing import close_matches
 
-ParserOf = Callable[[str], argparse.ArgumentParser]
-"""Returns a parser for the command lines that begin with this noun."""
+Words = list[str]
 
-_WORDS: Final = {
-    "show": "get describe inspect info status view details",
-    "status": "show info health list",
-    "list": "ls status all",
-    "create": "add new make",
-    "add": "create new",
-    "set": "create add new edit update",
-    "edit": "update modify change set rename",
-    "delete": "remove rm del",
-    "remove": "delete rm del",
-    "revoke": "delete remove rm",
-    "restore": "undelete undo rollback",
-    "run": "start trigger exec execute",
-    "try": "test",
-    "kill": "stop cancel abort terminate",
-    "logs": "output tail",
-    "history": "executions results",
-    "rerun": "retry restart",
-    "pause": "disable suspend",
-    "mute": "snooze silence",
-    "resume": "enable unpause",
-    "drain": "cordon pause disable",
-    "undrain": "uncordon resume enable",
-    "plan": "diff validate check",
-    "apply": "import",
-    "acknowledge": "ack",
-    "succeeded": "success successful ok",
-    "failed": "failure error",
-    "pending": "queued waiting",
-}
-"""Commands and choices, each with the words that other tools use for it."""
-_OPTIONS: Final = {
-    "schedule": "s crontab expr expression when",
-    "command": "c cmd exec run",
-    "script": "file script-file",
-    "tz": "timezone time-zone zone",
-    "timeout": "max-time time-limit max-duration",
-    "retries": "retry attempts max-retries",
-    "env": "e var variable",
-    "user": "u run-as",
-    "node": "host hostname server",
-    "working-directory": "cwd dir directory workdir chdir",
-    "memory-bytes": "memory memory-limit max-memory",
-    "cpu-percent": "cpu-limit",
-    "overlap": "concurrency concurrency-policy",
-    "after": "depends-on needs",
-    "paused": "disabled disable suspend",
-    "param": "p parameter",
-    "follow": "f watch logs",
-    "tail": "n lines last",
-    "limit": "n count last",
-    "state": "status",
-    "with-tag": "selector",
-    "yes": "y f force",
-}
-"""Options, each with the names that other tools use for it."""
-_TASKS: Final = {
-    "acknowledge": "To acknowledge a job's problems, use `croncord problem ack NAME`.",
-    "rerun": "To rerun a job's failures, use `croncord problem rerun NAME`. For one run, use `croncord run rerun ID`.",
-    "mute": "To stop a job's notifications for a while, use `croncord job mute NAME --for 2h`.",
-}
-"""Verbs that users look for under many nouns."""
-_SIBLINGS: Final = {"job": "run", "run": "job"}
 _SIMILARITY_MIN: Final = 0.7
 _NEGATIONS: Final = ("un", "no-")
+_CORRECTIONS_MAX: Final = 4
+_RUN_ID: Final = re.compile(r"[0-9a-v]{24}")
+_SCHEDULE: Final = re.compile(r"@\w.*|[\d*]\S*( +\S+){4,}")
+_DURATION: Final = re.compile(r"(\d+[smhdw])+")
+_NAME_ARGUMENTS: Final = ("NAME", "JOB", "WORD", "RUN|JOB")
+_NOT_A_NAME: Final = re.compile(rf"{_SCHEDULE.pattern}|{_DURATION.pattern}|[./].*|.*\.backup")
+_INVALID_CHOICE: Final = re.compile(r"argument (\S+): invalid choice: '([^']*)'")
+_NOUNS_OF_BARE_VERBS: Final = ("job", "problem", "run", "cluster", "node")
+_RELATED_NOUNS: Final = {
+    "job": ("problem", "run"),
+    "run": ("job", "problem"),
+    "problem": ("job",),
+    "failure": ("job",),
+    "notification": ("job", "problem"),
+    "workflow": ("job",),
+    "cluster": ("node",),
+}
 
 
-def verbs_of(parser: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
-    """Return the parser of each subcommand, by every name that it accepts."""
-    return next((it.choices for it in _actions(parser) if isinstance(it.choices, dict)), {})
+class Commands:
+    """Finds the command that a user means by an unknown one."""
+
+    def __init__(
+        self, names: Mapping[str, str], parser_of: Callable[[str], argparse.ArgumentParser]
+    ) -> None:
+        """`names` maps all names of the nouns to the current ones, which `parser_of` takes."""
+        self._names = names
+        self._parser_of = parser_of
+
+    def hint(self, words: Words, program: str) -> str:
+        """Return the hint for a command line whose noun or verb is unknown."""
+        for patterns, advice in guesses.ADVICE.items():
+            if any(fnmatchcase(" ".join(words), it) for it in patterns.split(", ")):
+                return advice
+        if words == ["version"]:
+            return _question(program, ["--version"])
+        candidates = [*self._candidates(words)]
+        for candidate in candidates:
+            parser = self._parser_of(candidate[0])
+            if fixed := corrected(parser, candidate):
+                command = command_of(parser, fixed)
+                if _lacks_name(command, fixed) or _lacks_code(fixed):
+                    return _usage(command)
+                return _question(program, fixed) + self._other_reading(words, fixed)
+        if candidates:
+            return _usage(command_of(self._parser_of(candidates[0][0]), candidates[0]))
+        noun = self._names.get(words[0]) or self._names.get(words[0].removesuffix("s"))
+        if noun is None:
+            return "Run `croncord --help` to list the commands."
+        listing = f"Run `croncord {noun} --help` to list the commands."
+        if "show" not in self._verbs(noun) or words[2:]:
+            return listing
+        return f"To see that {noun}, run `{_line(program, [noun, 'show', words[1]])}`. {listing}"
+
+    def _other_reading(self, words: Words, fixed: Words) -> str:
+        """`run lgos` can name a job, or be a misspelled command that lacks its argument."""
+        if words[0] != "run" or fixed != ["job", *words]:
+            return ""
+        similar = next(self._by_misspelled_verb("run", words[1:2]), None)
+        return f" A similar command is `croncord {' '.join(similar)} RUN`." if similar else ""
+
+    def listing_hint(self, word: str, program: str) -> str:
+        """Suggest the command that lists what a word such as `nodes` names; empty for other words."""
+        candidates = self._after_verb("list", [word])
+        return next((_question(program, it) for it in candidates if len(it) == 2), "")
+
+    def _verbs(self, noun: str) -> dict[str, str]:
+        return current_names(verbs_of(self._parser_of(noun))[noun])
+
+    def _candidates(self, words: Words) -> Iterator[Words]:
+        """Yield the command lines that may be meant, the most likely first."""
+        word, *rest = words
+        if word in self._names:
+            yield from self._below(self._names[word], rest)
+            return
+        yield from self._phrases(words)
+        yield from self._phrases([word.removesuffix("s"), *rest])
+        if rest:
+            yield from self._after_verb(word, rest)
+        for noun in self._nouns(word):
+            yield from self._below(noun, rest, related=False)
+        # A run's ID says that the verb is one of `run`.
+        first = ("run",) if rest and _RUN_ID.fullmatch(rest[0]) else ()
+        for noun in (*first, *_NOUNS_OF_BARE_VERBS):
+            yield from self._by_verb(noun, words)
+        for noun in _by_spelling(word, self._names):
+            yield from self._below(self._names[noun], rest)
+        yield from self._by_misspelled_verb("job", words)
+
+    def _after_verb(self, verb: str, words: Words) -> Iterator[Words]:
+        """Yield what a line such as `create job NAME` may mean."""
+        word, *rest = words
+        for noun in self._nouns(word):
+            yield from self._phrases([word.removesuffix("s"), verb, *rest])
+            yield from self._phrases([noun, verb, *rest])
+            yield from self._by_verb(noun, [verb, *rest])
+
+    def _nouns(self, word: str) -> list[str]:
+        forms = (word, word.removesuffix("s"))
+        meant = [*forms, *(it for form in forms for it in guesses.meanings(form, guesses.NOUNS))]
+        return [*dict.fromkeys(self._names[it] for it in meant if it in self._names)]
+
+    def _phrases(self, words: Words, length_min: int = 1) -> Iterator[Words]:
+        return (it for it in _phrases(words, length_min) if it[0] in self._names)
+
+    def _below(self, noun: str, rest: Words, *, related: bool = True) -> Iterator[Words]:
+        """Yield what the words after a noun may mean."""
+        verbs = self._verbs(noun)
+        if not verbs or (rest and rest[0] in verbs):
+            yield [noun, *rest]
+            yield from self._phrases([noun, *rest])
+            return
+        yield from self._phrases([noun, *rest], length_min=2)
+        if not rest or rest[0].startswith("-"):
+            yield from self._by_verb(noun, ["list", *rest])
+            yield from self._phrases([noun, *rest])
+            return
+        yield from self._by_verb(noun, rest)
+        # `run export` starts a job of that name, but `run pause backup` pauses one.
+        is_name = related and noun == "run" and all(it.startswith("-") for it in rest[1:2])
+        if related and not is_name:
+            first = ("run",) if rest[1:] and _RUN_ID.fullmatch(rest[1]) else ()
+            for other in (*first, *_RELATED_NOUNS.get(noun, ())):
+                yield from self._by_verb(other, rest)
+        yield from self._by_misspelled_verb(noun, rest)
+        if rest[1:]:  # `job backup run`
+            yield from self._by_verb(noun, [rest[1], rest[0], *rest[2:]])
+        yield from self._phrases([noun, *rest])
+        if is_name:
+            yield ["run", "show", *rest] if _RUN_ID.fullmatch(rest[0]) else ["job", "run", *rest]
+
+    def _by_verb(self, noun: str, words: Words) -> Iterator[Words]:
+        word, *rest = words
+        verbs = self._verbs(noun)
+        for it in (word, *guesses.meanings(word, guesses.VERBS)):
+            if it in verbs:
+                yield [noun, verbs[it], *rest]
+
+    def _by_misspelled_verb(self, noun: str, words: Words) -> Iterator[Words]:
+        verbs = self._verbs(noun)
+        return ([noun, verbs[it], *words[1:]] for it in _by_spelling(words[0], verbs))
 
 
-def current_names(parser: argparse.ArgumentParser) -> dict[str, str]:
-    """Map every name of a subcommand, including hidden aliases, to the name that help shows."""
-    return {name: it.prog.rpartition(" ")[2] for name, it in verbs_of(parser).items()}
+def _phrases(words: Words, length_min: int) -> list[Words]:
+    """Return the command lines of the phrases that `words` begin with, the longest phrase first."""
+    found = [
+        (len(phrase), meant.split())
+        for meant, phrases in guesses.PHRASES.items()
+        for phrase in map(str.split, phrases.split(","))
+        if words[: len(phrase)] == phrase and len(phrase) >= length_min
+    ]
+    found.sort(key=lambda it: -it[0])
+    return [_with_arguments(meant, words[length:]) for length, meant in found]
 
 
-def _actions(parser: argparse.ArgumentParser) -> list[argparse.Action]:
-    return parser._actions  # noqa: SLF001  # argparse has no public list
+def _with_arguments(meant: Words, arguments: Words) -> Words:
+    if "{}" not in meant:
+        return [*meant, *arguments]
+    at = meant.index("{}")
+    return [*meant[:at], *arguments[:1], *meant[at + 1 :], *arguments[1:]]
 
 
-def noun_hint(words: Sequence[str], nouns: Mapping[str, str], parser_of: ParserOf) -> str:
-    """Suggest a command for an unknown first word. `nouns` maps all names to the current ones."""
-    word = words[0]
-    if hint := _task_hint(word):
+def _lacks_name(command: argparse.ArgumentParser, words: Words) -> bool:
+    """Whether a command needs a name, although its parser accepts a selection by tag instead."""
+    takes_name = any(it.metavar in ("NAME", "JOB", "FILE|DIR") for it in arguments_of(command))
+    return takes_name and words == command.prog.split()[1:]
+
+
+def argument_hint(parser: argparse.ArgumentParser, words: Sequence[str], program: str) -> str:
+    """Return the hint for a known command whose arguments `parser` does not accept."""
+    command = command_of(parser, words)
+    try:
+        unknown = "".join(_misplaced(parser, words)[:1])
+    except Rejected:
+        unknown = ""
+    if hint := _quoting_hint(command, words, unknown):
         return hint
-    for noun in ("job", "run", "cluster"):
-        if verb := _verb_by_meaning([noun, *words], parser_of(noun)):
-            return _question(f"croncord {noun} {verb}")
-    if verb := _verb_by_meaning(["job", word], parser_of("job")):  # with wrong arguments
-        return f"Run `croncord job {verb} --help` to see how to do that with a job."
-    if close := _by_spelling(word, nouns):
-        return _question(nouns[close[0]])
-    return "Run `croncord --help` to list the commands."
+    for candidate in [*_phrases([*words], length_min=2), [*words]]:
+        if candidate[0] == words[0] and (fixed := corrected(parser, candidate)):
+            return _question(program, fixed)
+    option = unknown.partition("=")[0]
+    family = [f"`{it}`" for it in options_of(command) if it.startswith(f"{option}-")]
+    if option.startswith("--") and len(family) > 1:
+        return f"Similar options: {', '.join(family)}."
+    if option.startswith("-"):
+        return f"Run `{command.prog} --help-all` to list the options."
+    return _usage(command)
 
 
-def verb_hint(words: Sequence[str], parser_of: ParserOf) -> str:
-    """Suggest a command for an unknown second word."""
-    noun, word, *rest = words
-    if verb := _verb_by_meaning(words, parser_of(noun)):
-        return _question(verb)
-    sibling = _SIBLINGS.get(noun)
-    if sibling and (verb := _verb_by_meaning([sibling, word, *rest], parser_of(sibling))):
-        return _question(f"croncord {sibling} {verb}")
-    if hint := _task_hint(word):
-        return hint
-    verbs = current_names(verbs_of(parser_of(noun))[noun])
-    if close := _by_spelling(word, verbs):
-        return _question(verbs[close[0]])
-    listing = f"Run `croncord {noun} --help` to list the commands."
-    if noun == "run":
-        return f"To start that job, use `croncord job run {shlex.quote(word)}`. {listing}"
-    return listing
+def not_found_hint(parser: argparse.ArgumentParser, words: Words, program: str) -> str:
+    """Return a hint if a missing job is really a value, as in `job mute backup 2h`; else empty."""
+    fixed = corrected(parser, words)
+    return _question(program, fixed) if fixed and fixed != words else ""
 
 
-def _task_hint(word: str) -> str:
-    return next((_TASKS[it] for it in (word, *_by_meaning(word, _WORDS)) if it in _TASKS), "")
+def _misplaced(parser: argparse.ArgumentParser, words: Sequence[str]) -> Words:
+    """Return the arguments that are taken for a name but do not look like one, and the unknown ones."""
+    found, unknown = try_parsing(parser, words)
+    names: Words = []
+    for it in arguments_of(command_of(parser, words)):
+        if it.metavar in _NAME_ARGUMENTS and (value := getattr(found, it.dest, None)):
+            names += value if isinstance(value, list) else [value]
+    # In `job create '0 3 * * *' 'df -h'`, the second value is no name either.
+    values = [it for it in names if _NOT_A_NAME.fullmatch(it) or (" " in it and _lacks_code(words))]
+    return [*values, *unknown]
 
 
-def _verb_by_meaning(words: Sequence[str], parser: argparse.ArgumentParser) -> str:
-    noun, word, *rest = words
-    names = current_names(verbs_of(parser)[noun])
-    verbs = [names[it] for it in (word, *_by_meaning(word, _WORDS)) if it in names]
-    accepted = [it for it in verbs if _leftovers(parser, [noun, it, *rest]) == []]
-    # Without arguments, nothing contradicts a command that needs some.
-    return next(iter(accepted if rest else [*accepted, *verbs]), "")
+def _lacks_code(words: Sequence[str]) -> bool:
+    has_code = {"--command", "--script", "--image", "--heartbeat"} & {*words}
+    return [*words[:2]] == ["job", "create"] and not has_code
 
 
-def choice_hint(parser: argparse.ArgumentParser, argument: str, word: str) -> str:
-    """Suggest a choice of the argument that argparse names so in its error; empty for none."""
-    for action in _actions(parser):
+def corrected(parser: argparse.ArgumentParser, words: Words, changes: int = 0) -> Words | None:
+    """Return the words, with a few arguments corrected if necessary; None if that does not help."""
+    try:
+        unknown = _misplaced(parser, words)
+    except Rejected as rejected:
+        attempts = _with_other_choice(rejected, words)
+    else:
+        if not unknown:
+            return words
+        attempts = _with_other_argument(command_of(parser, words), words, unknown[0])
+    if changes == _CORRECTIONS_MAX:
+        return None
+    return next(filter(None, (corrected(parser, it, changes + 1) for it in attempts)), None)
+
+
+def _with_other_choice(rejected: Rejected, words: Words) -> Iterator[Words]:
+    invalid = _INVALID_CHOICE.match(rejected.message)
+    if not invalid or invalid[2] not in words:
+        return
+    argument, word = invalid.groups()
+    at = words.index(word)
+    if at and not argument.startswith("-"):  # `set-channel slack ops`
+        yield [*words[: at - 1], word, words[at - 1], *words[at + 1 :]]
+    for action in actions_of(rejected.command):
         if argument == ("/".join(action.option_strings) or action.metavar or action.dest):
             choices = [*map(str, action.choices or ())]
-            meant = [it for it in _by_meaning(word, _WORDS) if it in choices]
-            return next(map(_question, [*meant, *_by_spelling(word, choices)]), "")
-    return ""
+            meant = [it for it in guesses.meanings(word, guesses.VERBS) if it in choices]
+            for choice in (*meant, *_by_spelling(word, choices)):
+                yield [*words[:at], choice, *words[at + 1 :]]
 
 
-def leftover_hint(
-    parser: argparse.ArgumentParser, words: Sequence[str], leftovers: Sequence[str]
-) -> str:
-    """Explain the arguments that `parser` did not recognize in `words`."""
-    command = parser
-    for word in words:
-        command = verbs_of(command).get(word, command)
-    first = leftovers[0]
-    is_option = first.startswith("-") and first in words  # argparse may have split `-ab`
-    if is_option and (hint := _option_hint(parser, command, words, first)):
-        return hint
-    if hint := _quoting_hint(command, words, first):
-        return hint
-    usage = f"Run `{command.prog} --help` for usage."
-    examples = (command.epilog or "").splitlines()[1:]
-    return usage if is_option or not examples else f"{usage} Example: {examples[0].strip()}"
-
-
-def _option_hint(
-    parser: argparse.ArgumentParser,
-    command: argparse.ArgumentParser,
-    words: Sequence[str],
-    unknown: str,
-) -> str:
+def _with_other_argument(
+    command: argparse.ArgumentParser, words: Words, unknown: str
+) -> Iterator[Words]:
+    options = options_of(command)
+    if "--" in words and "--command" in options:
+        at = words.index("--")
+        yield [*words[:at], "--command", shlex.join(words[at + 1 :])]
+    if unknown not in words:  # argparse has split `-ab`
+        return
+    at = len(words) - 1 - words[::-1].index(unknown)
+    before, after = words[:at], words[at + 1 :]
+    if not unknown.startswith("-"):
+        for it in _options_for_value(unknown, words):
+            if it in options and it not in words:
+                yield [*before, it, unknown, *after]
+        return
     option, equals, value = unknown.partition("=")
-    word, at = option.lstrip("-"), words.index(unknown)
-
-    def is_fixed_by(*replacement: str) -> bool:
-        left = _leftovers(parser, [*words[:at], *replacement, *words[at + 1 :]])
-        # Another unknown option gets its own hint next.
-        return left is not None and all(it.startswith("-") for it in left[:1])
-
-    if any(option in it.option_strings for it in _actions(command)):
-        return f"Put `{option}` after `{command.prog}`."
-    arguments = {it.metavar for it in _actions(command) if not it.option_strings}
-    is_argument = word in ("name", "job") and arguments & {"NAME", "JOB", "RUN|JOB"}
-    if is_argument and is_fixed_by(*([value] if equals else [])):
-        return f"Pass the name as an argument, without `{option}`."
-    for name in _similar_options(command, word):
-        if is_fixed_by(f"--{name}{equals}{value}"):
-            return _question(f"--{name}")
-    names = (name for it in _actions(command) for name in it.option_strings)
-    family = [f"`{it}`" for it in names if it.startswith(f"{option}-")]
-    return f"Similar options: {', '.join(family)}." if len(family) > 1 else ""
+    word = option.lstrip("-")
+    if equals:
+        after = [value, *after]
+    if option in options:  # `job --json list`
+        yield [*before, *after, option]
+    if word in ("name", "job") and any(it.metavar != "WORD" for it in arguments_of(command)):
+        yield [*before, *after]
+    if word in ("every", "interval") and after and "--schedule" in options:
+        yield [*before, "--schedule", f"@every {after[0]}", *after[1:]]
+    if word in ("o", "output", "format") and after[:1] == ["json"] and "--json" in options:
+        yield [*before, "--json", *after[1:]]
+    for it in _similar_options(command, word):
+        yield [*before, it, *after]
 
 
-def _similar_options(command: argparse.ArgumentParser, word: str) -> Iterator[str]:
+def _options_for_value(value: str, words: Words) -> list[str]:
+    """Return the options before which a stray value may belong."""
+    if _SCHEDULE.fullmatch(value):
+        return ["--schedule"]
+    if _DURATION.fullmatch(value):
+        return ["--for"]
+    if _lacks_code(words):
+        return ["--script" if value.endswith((".sh", ".py")) and _is_file(value) else "--command"]
+    if words[:2] == ["cluster", "join-token"]:
+        return ["--name"]
+    return ["--job"]
+
+
+def _is_file(path: str) -> bool:
+    try:
+        return Path(path).is_file()
+    except OSError:  # too long, or not readable
+        return False
+
+
+def _similar_options(command: argparse.ArgumentParser, word: str) -> list[str]:
     options = {
-        option.removeprefix("--"): action
-        for action in _actions(command)
-        for option in action.option_strings
-        if option.startswith("--")
+        name.removeprefix("--"): it
+        for name, it in options_of(command).items()
+        if name.startswith("--") and it.dest != "help"
     }
-    yield from (it for it in _by_meaning(word, _OPTIONS) if it in options)
     field = word.replace("-", "_").replace(".", "_")  # as in job files and the API
-    yield from (name for name, it in options.items() if it.dest.replace(".", "_") == field)
-    yield from _by_spelling(word, options)
+    found = [it for it in guesses.meanings(word, guesses.OPTIONS) if it in options]
+    found += [name for name, it in options.items() if it.dest.replace(".", "_") == field]
+    found += _by_spelling(word, options)
+    return [f"--{it}" for it in dict.fromkeys(found) if it != word]
 
 
 def _quoting_hint(command: argparse.ArgumentParser, words: Sequence[str], stray: str) -> str:
     """Recognize the rest of a value that the shell has split at its spaces."""
     triples = zip(words, words[1:], words[2:], strict=False)
     option, value = next(((a, b) for a, b, c in triples if c == stray), ("", ""))
-    if stray.startswith("--") or " " in value:
+    if not stray or stray.startswith("--") or " " in value or re.fullmatch(r"@[a-z]+ly", value):
         return ""
-    takes_value = {name for it in _actions(command) if it.nargs != 0 for name in it.option_strings}
-    if option in ("--schedule", "--cron") or any(it.dest == "expr" for it in _actions(command)):
+    if option in ("--schedule", "--cron") or any(it.dest == "expr" for it in actions_of(command)):
         return "Put the schedule in quotes, such as '0 3 * * *', so that the shell leaves it alone."
-    if option in takes_value:
+    if option in (name for name, it in options_of(command).items() if it.nargs != 0):
         return f"If the value of `{option}` contains spaces, put it in quotes."
     return ""
-
-
-def _by_meaning(word: str, table: Mapping[str, str]) -> list[str]:
-    return [name for name, guesses in table.items() if word.lower() in guesses.split()]
 
 
 def _by_spelling(word: str, known: Collection[str]) -> list[str]:
@@ -240,14 +361,20 @@ def _by_spelling(word: str, known: Collection[str]) -> list[str]:
     return [it for it in found if not any(word == no + it or it == no + word for no in _NEGATIONS)]
 
 
-def _leftovers(parser: argparse.ArgumentParser, words: Sequence[str]) -> list[str] | None:
-    """Return the arguments that the parser does not recognize; None if it rejects the others."""
-    with contextlib.redirect_stderr(io.StringIO()), contextlib.redirect_stdout(io.StringIO()):
-        try:
-            return parser.parse_known_args(words)[1]
-        except SystemExit as end:
-            return None if end.code else []
+def _usage(command: argparse.ArgumentParser) -> str:
+    usage = f"Run `{command.prog} --help` for usage."
+    example = example_of(command)
+    return f"{usage} Example: {example}" if example else usage
 
 
-def _question(name: str) -> str:
-    return f"Did you mean `{name}`?"
+def _line(program: str, words: Words) -> str:
+    """Return a command as one would type it, but without a token, since errors get into logs."""
+    shown = [
+        "TOKEN" if option == "--token" else re.sub(r"^--token=.*", "--token=TOKEN", word)
+        for option, word in zip(["", *words], words, strict=False)
+    ]
+    return f"{program} {shlex.join(shown)}"
+
+
+def _question(program: str, words: Words) -> str:
+    return f"Did you mean `{_line(program, words)}`?"

@@ -8,16 +8,18 @@ import argparse
 import importlib
 import io
 import os
+import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
 from croncord import __version__
+from croncord.cli.command_tree import arguments_of, verbs_of
 from croncord.cli.errors import BROKEN_PIPE, INTERRUPTED, report
-from croncord.cli.hints import noun_hint, verb_hint, verbs_of
-from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options
-from croncord.errors import ConfigError, CronCordError
+from croncord.cli.hints import Commands, not_found_hint
+from croncord.cli.parser import HELP_OPTIONS, Handler, Parser, Verbs, add_connection_options
+from croncord.errors import ConfigError, CronCordError, NotFound
 from croncord.protocol.cli_noun import Extension, Noun
 
 Nouns = Mapping[str, Noun]
@@ -25,6 +27,9 @@ Nouns = Mapping[str, Noun]
 DESCRIPTION = "A distributed, highly available cron scheduler. No database or broker needed."
 
 NOUNS: Nouns = {
+    "status": Noun(
+        "croncord.cli.status", "show what is wrong, what is running and which nodes are up"
+    ),
     "job": Noun(
         "croncord.cli.jobs.commands",
         "create, edit and run jobs: schedules, retries, timeouts",
@@ -68,11 +73,11 @@ NOUNS: Nouns = {
 }
 
 _SECTIONS = {
-    "basic commands": ("job", "run", "problem", "node", "doctor"),
-    "getting started": ("demo", "discover", "crontab", "import", "completion"),
-    "more job commands": ("schedule", "notification", "secret", "workflow", "calendar", "webhook"),
-    "cluster commands": ("cluster", "join", "service", "serve"),
-    "access commands": ("user", "token", "setup-link", "audit"),
+    "basic commands": ("serve", "status", "job", "problem", "run"),
+    "getting started": ("demo", "discover", "import", "notification", "setup-link"),
+    "more job commands": ("schedule", "secret", "workflow", "calendar", "webhook"),
+    "cluster commands": ("node", "cluster", "join", "doctor", "service"),
+    "access and tools": ("user", "token", "audit", "mcp", "completion"),
 }
 """The order of `croncord --help`. Other commands are added to "more job commands"."""
 _SHORTCUTS = {"logs": ("job", "logs"), "list": ("job", "list"), "ls": ("job", "list")}
@@ -98,8 +103,8 @@ def root_parser(nouns: Nouns) -> Parser:
     """Return the parser of the global options that precede the noun."""
     parser = Parser(
         prog="croncord",
-        usage="croncord [--url URL] [--token TOKEN] [--ca FILE] COMMAND …",
-        description=f"{DESCRIPTION}\n\n{_command_list(nouns)}",
+        usage="croncord COMMAND [OPTION...]",
+        description=f"{DESCRIPTION}\n\n{_command_list(_current(nouns))}",
         epilog=_EXAMPLES,
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
@@ -124,7 +129,7 @@ def whole_parser(nouns: Nouns, *, only: Mapping[str, str] | None = None) -> Pars
     parser.add_argument("--version", action="store_true", help="print the version")
     add_connection_options(parser)
     commands = parser.add_subparsers(title="commands", metavar="COMMAND")
-    for name, noun in nouns.items():
+    for name, noun in _current(nouns).items():
         if only is None or name in only:
             _add_command(commands, noun, only[name] if only else "")
         else:
@@ -170,15 +175,22 @@ def _run(arguments: Sequence[str], nouns: Nouns) -> int:
     root = root_parser(nouns)
     args = root.parse_args(arguments)
     if not args.noun:
-        root.print_help(sys.stderr)
+        sys.stderr.write(root.format_short_help())
         return 2
     first, *rest = args.noun
     if first == "help":
         return _run([*rest, "--help"], nouns)
+    root.program = _program(args)
+    _note_other_list(args.noun, nouns, root.program)
     words = [*(_SHORTCUTS.get(first) or _singular(first, rest, nouns)), *rest]
-    found = _parser_for(words, nouns, root).parse_args(words, argparse.Namespace(**vars(args)))
+    parser = _parser_for(words, nouns, root)
+    found = parser.parse_args(words, argparse.Namespace(**vars(args)))
     handler: Handler = found.handler
-    return handler(found)
+    try:
+        return handler(found)
+    except NotFound as error:
+        error.hint = not_found_hint(parser, words, root.program) or error.hint
+        raise
 
 
 def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
@@ -186,28 +198,61 @@ def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
     noun = word.removesuffix("s")
     if word in nouns or noun not in nouns:
         return [word]
-    verbs = verbs_of(verbs_of(noun_parser(nouns[noun], "list"))[noun])
-    lacks_verb = not rest or (rest[0].startswith("-") and rest[0] not in ("-h", "--help"))
+    lacks_verb = not rest or (rest[0].startswith("-") and rest[0] not in HELP_OPTIONS)
+    verb = "list" if lacks_verb else rest[0]
+    verbs = verbs_of(verbs_of(noun_parser(nouns[noun], verb))[noun])
     if lacks_verb and "list" in verbs:
         return [noun, "list"]
-    return [noun if verbs else word]
+    is_unknown = not verb.startswith("-") and not lacks_verb and verb not in verbs
+    return [noun if verbs and not is_unknown else word]
 
 
-def _parser_for(words: Sequence[str], nouns: Nouns, root: Parser) -> Parser:
+def _parser_for(words: list[str], nouns: Nouns, root: Parser) -> Parser:
     """Return the parser of the command's noun. Exit with a hint if there is no such command."""
-    names = {it: name for name, noun in nouns.items() for it in (name, noun.old_name) if it}
-    parser_of = cache(lambda name: noun_parser(nouns[names[name]]))
-    noun = words[0]
+    names = _names(nouns)
+    noun, verb = words[0], "".join(words[1:2])
     if noun not in names:
-        root.fail(f"unknown command {noun!r}", noun_hint(words, names, parser_of))
-    verb = "".join(words[1:2])
-    if not words[1:] or verb.startswith("-"):
-        return parser_of(noun)
-    parser = noun_parser(nouns[names[noun]], verb)
-    verbs = verbs_of(verbs_of(parser)[noun])
-    if verbs and verb not in verbs:
-        root.fail(f"`croncord {noun}` has no command {verb!r}", verb_hint(words, parser_of))
+        root.fail(f"unknown command {noun!r}", _commands(nouns).hint(words, root.program))
+    parser = noun_parser(nouns[names[noun]], "" if verb.startswith("-") else verb)
+    parser.program = root.program
+    command = verbs_of(parser)[noun]
+    verbs = verbs_of(command)
+    if verb in verbs or verb in HELP_OPTIONS or (not verbs and arguments_of(command)):
+        return parser
+    if verb and not verb.startswith("-"):
+        error = f"`croncord {noun}` has no command {verb!r}"
+        root.fail(error, _commands(nouns).hint(words, root.program))
+    # `audit` needs no verb, and in `job --json list` the option is the mistake.
+    if not command.get_default("handler") and not {*words} & {*verbs}:
+        root.fail(f"`croncord {noun}` needs a command", _commands(nouns).hint(words, root.program))
     return parser
+
+
+def _names(nouns: Nouns) -> dict[str, str]:
+    """Map all names of the nouns to the current ones."""
+    return {it: name for name, noun in nouns.items() for it in (name, noun.old_name) if it}
+
+
+def _commands(nouns: Nouns) -> Commands:
+    return Commands(_names(_current(nouns)), cache(lambda name: noun_parser(nouns[name])))
+
+
+def _current(nouns: Nouns) -> Nouns:
+    return {name: it for name, it in nouns.items() if not it.is_replaced}
+
+
+def _program(args: argparse.Namespace) -> str:
+    """Return `croncord` with the connection options that the user has put before the command."""
+    given = {"--url": args.url, "--token": args.token and "TOKEN", "--ca": args.ca}
+    return shlex.join(["croncord", *(it for pair in given.items() if pair[1] for it in pair)])
+
+
+def _note_other_list(words: list[str], nouns: Nouns, program: str) -> None:
+    """`list nodes` has always searched the jobs for that word, which few users expect."""
+    if words[0] not in ("list", "ls") or not words[1:]:
+        return
+    if question := _commands(nouns).listing_hint(words[1], program):
+        sys.stderr.write(f"note: this searches the jobs for {words[1]!r}. {question}\n")
 
 
 def _never_fail_to_print() -> None:

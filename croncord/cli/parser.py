@@ -1,14 +1,14 @@
 """argparse helpers: a parser with suggestions, subcommands with examples, argument types."""
 
 import argparse
-import re
 import sys
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
-from croncord.cli.hints import choice_hint, current_names, leftover_hint, verbs_of
+from croncord.cli.command_tree import Rejected, current_names, verbs_of
+from croncord.cli.hints import argument_hint
 from croncord.net.addresses import DEFAULT_URL
 from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
 
@@ -16,9 +16,12 @@ Handler = Callable[[argparse.Namespace], int]
 """A command handler: parsed arguments to exit status. Errors are raised, not returned."""
 
 COMMON_OPTIONS: Final = "common options"
-"""The title of the group of options that help shows first."""
+"""The title of the group of options that `--help` shows. `--help-all` adds the other groups."""
 _CONNECTION: Final = "connection"
 _LEFTOVERS_SHOWN: Final = 4
+_OPTIONS_NAMED: Final = 3
+_HELP_ALL: Final = "--help-all"
+HELP_OPTIONS: Final = ("-h", "--help", _HELP_ALL)
 
 T = TypeVar("T")
 P_co = TypeVar("P_co", bound=argparse.ArgumentParser, covariant=True)
@@ -38,6 +41,20 @@ class Nouns(Protocol[P_co]):
 Verbs = Nouns
 
 
+class _Help(argparse.Action):
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,  # noqa: ARG002  # argparse's signature
+        values: Any,  # noqa: ARG002
+        option_string: str | None = None,
+    ) -> NoReturn:
+        assert isinstance(parser, Parser)
+        is_full = option_string == _HELP_ALL
+        sys.stdout.write(parser.format_help() if is_full else parser.format_short_help())
+        parser.exit()
+
+
 class Parser(argparse.ArgumentParser):
     """An argument parser that rejects abbreviated options and suggests corrections."""
 
@@ -46,7 +63,17 @@ class Parser(argparse.ArgumentParser):
         self._basic = basic
         kwargs.setdefault("formatter_class", argparse.RawDescriptionHelpFormatter)
         kwargs.setdefault("allow_abbrev", False)
+        kwargs["add_help"] = False
         super().__init__(*args, **kwargs)
+        self.add_argument(
+            *HELP_OPTIONS,
+            action=_Help,
+            nargs=0,
+            default=argparse.SUPPRESS,
+            help="show the common options, or all of them",
+        )
+        self.program = "croncord"
+        """How a command in a hint begins, so that it reaches the same cluster."""
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         found, rest = super().parse_known_args(args, namespace)
@@ -58,20 +85,18 @@ class Parser(argparse.ArgumentParser):
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
         words = sys.argv[1:] if args is None else args
-        found, rest = self.parse_known_args(words, namespace)
+        try:
+            found, rest = self.parse_known_args(words, namespace)
+        except Rejected as rejected:
+            self.fail(rejected.message, argument_hint(self, words, self.program))
         if rest:
             # An unquoted `*` has become the names of all files in the directory.
             shown = " ".join(rest[:_LEFTOVERS_SHOWN]) + (" …" if rest[_LEFTOVERS_SHOWN:] else "")
-            self.fail(f"unrecognized arguments: {shown}", leftover_hint(self, words, rest))
+            self.fail(f"unrecognized arguments: {shown}", argument_hint(self, words, self.program))
         return found
 
     def error(self, message: str) -> NoReturn:
-        hint = ""
-        if invalid := re.match(r"argument (\S+): invalid choice: '([^']*)'", message):
-            hint = choice_hint(self, invalid[1], invalid[2])
-            if verbs_of(self):
-                message = f"unknown command {invalid[2]!r}"  # argparse would list hidden aliases
-        self.fail(message, hint or f"Run `{self.prog} --help` for usage.")
+        raise Rejected(self, message)
 
     def fail(self, message: str, hint: str) -> NoReturn:
         """Print a usage error, and exit with status 2."""
@@ -88,31 +113,71 @@ class Parser(argparse.ArgumentParser):
             parser.drop_old_names()
 
     def format_help(self) -> str:
-        """Format the help with the basic commands and the common options first."""
+        """Format `--help-all`, with the basic commands and the common options first."""
+        return self._format(self._help_sections())
+
+    def format_short_help(self) -> str:
+        """Format `--help`: the commands, and the common options if the command has chosen some."""
+        sections = self._help_sections()
+        shown: dict[str | None, list[argparse.Action]] = {}
+        left_out: list[argparse.Action] = []
+        for title, actions in sections.items():
+            is_rare = title == _CONNECTION or (
+                COMMON_OPTIONS in sections
+                and title not in (COMMON_OPTIONS, self._positionals.title)
+            )
+            listed = [it for it in actions if it.dest != "help" and it.help != argparse.SUPPRESS]
+            if is_rare:
+                left_out += listed
+            else:
+                shown[title] = listed
+        if not left_out:
+            return self._format(shown)
+        names = [it.option_strings[0] for it in left_out]
+        more = ", ".join(names) if len(names) <= _OPTIONS_NAMED else f"{len(names)} more options"
+        return self._format(shown, f"`{self.prog} {_HELP_ALL}` also shows {more}.")
+
+    def _format(self, sections: dict[str | None, list[argparse.Action]], footer: str = "") -> str:
         formatter = self._get_formatter()
-        formatter.add_usage(self.usage, self._actions, self._mutually_exclusive_groups)
+        options = [it for it in self._actions if it.option_strings and it.dest != "help"]
+        needed = [it for it in self._actions if it.required or not it.option_strings]
+        formatter.add_usage(self.usage or self._usage(needed, has_options=bool(options)), [], [])
         formatter.add_text(self.description)
-        for title, actions in self._help_sections():
+        for title, actions in sections.items():
             formatter.start_section(title)
             formatter.add_arguments(actions)
             formatter.end_section()
         formatter.add_text(self.epilog)
+        formatter.add_text(footer or None)
         return formatter.format_help()
 
-    def _help_sections(self) -> list[tuple[str | None, list[argparse.Action]]]:
+    def _usage(self, needed: list[argparse.Action], *, has_options: bool) -> str:
+        formatter = self._get_formatter()
+        formatter.add_usage(None, needed, [], prefix="")
+        return " ".join(formatter.format_help().split()) + (" [OPTION...]" if has_options else "")
+
+    def _help_sections(self) -> dict[str | None, list[argparse.Action]]:
         # argparse has no public way to list or reorder groups and subcommands.
         sections = {it.title: it._group_actions for it in self._action_groups}  # noqa: SLF001
         if self._basic:
             (verbs,) = sections.pop("commands")
             listed = {it.dest: it for it in vars(verbs)["_choices_actions"]}
-            basic = [listed.pop(name) for name in self._basic]
-            return [
-                ("basic commands", basic),
-                ("more commands", [*listed.values()]),
-                *sections.items(),
-            ]
+            # The commands that set up a node do not exist on Windows.
+            basic = [listed.pop(name) for name in self._basic if name in listed]
+            return {"basic commands": basic, "more commands": [*listed.values()], **sections}
         rank = {self._positionals.title: -2, COMMON_OPTIONS: -1, "commands": -1, _CONNECTION: 1}
-        return sorted(sections.items(), key=lambda section: rank.get(section[0], 0))
+        return dict(sorted(sections.items(), key=lambda section: rank.get(section[0], 0)))
+
+
+def choose_common_options(parser: argparse.ArgumentParser, options: str) -> None:
+    """Let `--help` show only these options, such as `--wait --json`, in this order."""
+    # argparse has no public way to move an option to another group.
+    groups = [vars(it)["_group_actions"] for it in vars(parser)["_action_groups"]]
+    common = vars(parser.add_argument_group(COMMON_OPTIONS))["_group_actions"]
+    for option in options.split():
+        action = vars(parser)["_option_string_actions"][option]
+        next(it for it in groups if action in it).remove(action)
+        common.append(action)
 
 
 class SingleValue(argparse.Action):

@@ -14,7 +14,7 @@ from typing import Any
 
 from croncord.cli.errors import report
 from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Nouns, size
+from croncord.cli.parser import Nouns, choose_common_options, size
 from croncord.config.loading import load_settings
 from croncord.config.setting_table import SETTING_GROUPS, Setting
 from croncord.config.settings import Settings
@@ -94,6 +94,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         for it in settings:
             if it.option:
                 group.add_argument(it.option, dest=it.name, help=_help(it), **_argparse_options(it))
+    choose_common_options(
+        parser, "--config --data-dir --name --http --raft --label --tls-auto --check-config"
+    )
 
 
 def _help(setting: Setting) -> str:

@@ -19,7 +19,7 @@ from croncord.operations.check_table import AWAITED, LASTING
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView, return_command
 from croncord.protocol.capability_faults import FAULT_CHECKS, MOUNTS
-from croncord.text.format import plural
+from croncord.text.format import count, plural
 
 CLOCK_WARNING_MS = 500
 CLOCK_LIMIT_MS = 5000
@@ -31,6 +31,8 @@ LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
 _DETAILED_CHECKS = frozenset({"delay", "jobs", *LASTING})
 """These have results of their own, which say more than the count of their open problems."""
+_SAID_ELSEWHERE = frozenset({"quorum", "spare", "pause", "jobs"})
+"""The checks for which the overview and `status` have a heading, a note or the problem list."""
 
 
 class Result(NamedTuple):
@@ -72,6 +74,20 @@ def voters_in(nodes: Sequence[NodeView]) -> list[NodeView]:
 def is_expected(node: NodeView) -> bool:
     """Return whether a node counts for health; an ephemeral worker counts only while it is up."""
     return node.state == "up" or not node.ephemeral_seconds
+
+
+def nodes_up(cluster: ClusterFacts) -> str:
+    """Return a text such as "3 nodes up" or "2 of 3 nodes up"."""
+    nodes = [it for it in cluster.nodes if is_expected(it)]
+    up, expected = sum(it.state != "down" for it in nodes), len(nodes) + len(cluster.awaited_nodes)
+    total = count(expected, "node")
+    return f"{total} up" if up == expected else f"{up:,} of {total} up"
+
+
+def unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:
+    """Return the failed checks that are no problem, or have not lasted long enough to be one."""
+    known = _SAID_ELSEWHERE | {it.check.check for it in cluster.problems}
+    return [it for it in health_of(cluster).problems if it.check not in known]
 
 
 def runs_without_quorum(nodes: Sequence[NodeView]) -> str:

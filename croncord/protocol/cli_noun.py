@@ -19,3 +19,5 @@ class Noun(NamedTuple):
     old_name: str = ""
     """A hidden alias; the module adds it with `add_old_name`."""
     extensions: tuple[Extension, ...] = ()
+    is_replaced: bool = False
+    """Another command has taken its place. It still works, but is not listed or suggested."""

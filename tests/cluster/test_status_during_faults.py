@@ -52,6 +52,9 @@ def test_two_dead_machines_of_three_are_not_called_up_nor_after_a_restart(reused
     status, out = wait_told(survivor, "No leader: ", "1 of 3 nodes up", silent)
     assert status == 3
     assert apis(survivor) == (503, "bad", "0")
+    status, out = croncord(survivor, "status")
+    assert (status, out.partition("\n")[0]) == (3, "No leader")
+    assert f"\n1 of 3 nodes up: {survivor.name}\n" in out
     status, out = croncord(survivor, "doctor")
     assert status == 1
     assert "recover --help" in out
@@ -79,6 +82,9 @@ def test_a_stopped_follower_is_reported_at_once_by_every_interface(reused_fleet)
     status, out = croncord(asked, "cluster", "status")  # who upgrades by hand asks right now
     assert (status, out.partition(":")[0]) == (0, f"{stopped.name} is down")
     assert "cannot tolerate a node failure" in out
+    status, out = croncord(asked, "status")
+    assert (status, out.partition("\n")[0]) == (1, f"{stopped.name} is down")
+    assert out.endswith(f"\n  down: {stopped.name}\n")
     assert apis(asked) == (200, "bad", "0")
     assert re.search(rf"\n(?!ok)\w+ +nodes +{stopped.name}\b", croncord(asked, "doctor")[1])
     assert asked.call("GET", "/nodes").body.count(b"Down, last seen") == 1

@@ -170,6 +170,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         nouns,
         "cluster",
         "manage the cluster: health, high availability, join tokens, backups, upgrades and TLS",
+        basic=("status", "init", "join-token", "backup", "restore", "pause", "resume"),
     )
     add_verb(
         verbs,

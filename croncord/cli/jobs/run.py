@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import re
 import uuid
 from datetime import UTC, datetime
 from typing import Any
@@ -12,7 +13,7 @@ from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
 from croncord.cli.jobs.bulk_run import run_jobs
 from croncord.cli.jobs.checks import note_warnings, print_with_warnings, warnings_of
 from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Verbs, add_verb, moment, pair
+from croncord.cli.parser import Verbs, add_verb, choose_common_options, moment, pair
 from croncord.cli.runs.commands import failed_members, summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
@@ -26,6 +27,7 @@ from croncord.client.waiting import (
     with_wait_begun,
 )
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import CronCordError
 from croncord.operations import Json
 from croncord.operations import jobs as ops
@@ -56,6 +58,12 @@ def _add_why(verbs: Verbs[Any]) -> None:
         metavar="TIME",
         help="scheduled time that you want explained, in the job's time zone unless it has an offset; default: now",
     )
+    why.add_argument(
+        "-v",
+        "--verbose",
+        action="store_true",
+        help="also show the leader's term and the rule behind each step",
+    )
 
 
 async def show_why(client: Transport, args: argparse.Namespace) -> None:
@@ -66,26 +74,49 @@ async def show_why(client: Transport, args: argparse.Namespace) -> None:
     if args.json:
         print_with_warnings(reply, warnings)
         return
+    if error := _error(explanation):
+        echo(fmt.printable(error))
     echo(fmt.printable(explanation.summary))
-    for heading, sentences in (("Timeline", explanation.sentences), ("Now", explanation.now)):
-        echo()
-        echo(f"{heading}:")
+    now = [it for it in explanation.now if args.verbose or not _is_next_time(it, explanation)]
+    for heading, sentences in (("Timeline", explanation.sentences), ("Now", now)):
+        if sentences:
+            echo(f"\n{heading}:")
         for sentence in sentences:
-            echo(f"  {_line(sentence)}")
+            echo(fmt.printable(f"  {_verbose_line(sentence) if args.verbose else _line(sentence)}"))
     echo()
     echo(f"Next: {fmt.printable(explanation.next.text)}")
     shown = {it.text for it in explanation.now if it.rule == "autonomous"}
     note_warnings(it for it in warnings if it not in shown)
 
 
+def _error(explanation: ops.WhyAnswer) -> str:
+    """Return the error of the first run that has failed, unless the summary states it."""
+    for run in explanation.runs:
+        if run.state in FAILURE_STATES and run.error and run.error not in explanation.summary:
+            return f"Error on {run.node}: {run.error}" if run.node else f"Error: {run.error}"
+    return ""
+
+
+def _is_next_time(sentence: ops.Sentence, explanation: ops.WhyAnswer) -> bool:
+    return (
+        sentence.rule == "schedule"
+        and sentence.at is not None
+        and sentence.at == explanation.next.at
+    )
+
+
 def _line(sentence: ops.Sentence) -> str:
-    at = sentence.at
-    clock = f"{at[:10]} {at[11:23]}" if at else " " * 23
+    clock = (sentence.at or "").replace("T", " ")[:19]
+    names_node = not sentence.node or sentence.node in re.findall(r"[\w.-]*\w", sentence.text)
+    return f"{clock:<19}  {sentence.text}" + ("" if names_node else f"  [{sentence.node}]")
+
+
+def _verbose_line(sentence: ops.Sentence) -> str:
+    clock = (sentence.at or "").replace("T", " ")[:23]
     notes = [sentence.node] if sentence.node else []
     notes += [f"term {sentence.term}"] if sentence.term else []
     notes += [f"rule: {sentence.rule}"] if sentence.rule else []
-    text = fmt.printable(sentence.text)
-    return f"{clock}  {text}" + (f"  [{fmt.printable(', '.join(notes))}]" if notes else "")
+    return f"{clock:<23}  {sentence.text}" + (f"  [{', '.join(notes)}]" if notes else "")
 
 
 def _add_run(verbs: Verbs[Any]) -> None:
@@ -158,6 +189,9 @@ def _add_run(verbs: Verbs[Any]) -> None:
         default="",
         metavar="NAME",
         help="node to run on; default: chosen by the job's target settings",
+    )
+    choose_common_options(
+        run, "--follow --wait --wait-workflow --param --env --at --node --with-tag --json"
     )
 
 

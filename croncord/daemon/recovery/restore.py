@@ -19,7 +19,7 @@ from typing import Any, BinaryIO
 
 from croncord.cli.format import plural, printable
 from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Verbs
+from croncord.cli.parser import Verbs, choose_common_options
 from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.data_files import REPLACED_PREFIX
@@ -178,6 +178,9 @@ def add_restore(verbs: Verbs[Any]) -> None:
         help="restore the cluster paused: skip scheduled runs until `croncord cluster resume`",
     )
     add("--json", action="store_true", help="print the result as JSON")
+    choose_common_options(
+        verb, "--dry-run --replace-data --old-secret-file --paused --catch-up --json"
+    )
 
 
 def restore(args: argparse.Namespace) -> int:
@@ -262,7 +265,10 @@ def _print_files(args: argparse.Namespace, header: Header, leftovers: list[str])
             "the new cluster has its own. They do not expire."
         )
     if leftovers:
-        note("These contain old data or a cluster secret. Delete them when the cluster works:")
+        note(
+            "These contain old data or a cluster secret. Delete them when the cluster works, "
+            "but keep a copy of the backup and its secret on another host:"
+        )
     for path in leftovers:
         note(f"  {printable(path)}")
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from croncord.cli.format import printable
-from croncord.cli.parser import Verbs
+from croncord.cli.parser import Verbs, choose_common_options
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
@@ -70,6 +70,9 @@ def add_init(verbs: Verbs[Any]) -> None:
     )
     verb.add_argument("--no-tls", action="store_true", help="do not encrypt HTTP traffic")
     add_setup_options(verb)
+    choose_common_options(
+        verb, "--host --name --label --run-as --tls-cert --tls-key --tls-ca --json"
+    )
 
 
 def init(args: argparse.Namespace) -> int:

@@ -14,7 +14,7 @@ from typing import Any, Final, get_args
 
 from croncord.cli.format import printable
 from croncord.cli.output import note
-from croncord.cli.parser import Nouns
+from croncord.cli.parser import Nouns, choose_common_options
 from croncord.clock import SystemClock
 from croncord.config.local_files import read_key_file
 from croncord.config.settings import Settings
@@ -97,6 +97,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "its autonomous jobs stay, and are reported",
     )
     add_setup_options(parser)
+    choose_common_options(
+        parser, "--token --token-file --name --label --role --run-as --replace-data --json"
+    )
 
 
 def join(args: argparse.Namespace) -> int:
@@ -348,4 +351,4 @@ def _report(host: HostSetup, status: str, answer: JoinAnswer | None) -> None:
     if missing := user_effects.about_missing_entries(settings.name, adopted):
         host.report(result, [*lines, missing], "Next, restore them, and run: croncord doctor")
     else:
-        host.report(result, lines, "Next, check the cluster on a member: croncord cluster status")
+        host.report(result, lines, "Next, check the cluster on a member: croncord status")

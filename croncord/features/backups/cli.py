@@ -197,7 +197,8 @@ def print_backup(header: Header, reader: BackupReader) -> None:
     if header.key_ids:
         note(
             "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "
-            "On any member, the cluster secret is in the file named by --secret-file, or in DATA_DIR/cluster.secret."
+            "On any member, it is the file cluster.secret in the data directory (/var/lib/croncord with the packages), "
+            "unless the setting secret_file names another file."
         )
 
 

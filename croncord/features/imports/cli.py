@@ -1,4 +1,4 @@
-"""`croncord import`: import jobs from systemd, Cronicle and Dkron."""
+"""`croncord import`: import jobs from cron, systemd, Cronicle and Dkron."""
 
 import argparse
 import os
@@ -21,6 +21,7 @@ from croncord.features.imports.cli_checks import (
     print_cannot_run,
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
+from croncord.features.imports.crontab.cli import add_cron
 from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
 from croncord.features.imports.sources import Reader, read_cronicle, read_dkron
 from croncord.features.imports.systemd.cli import add_systemd
@@ -31,7 +32,10 @@ _URL_HINT = "The import reads only the exported file. It does not call the old s
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    verbs = add_noun(nouns, "import", "migrate jobs from systemd, Cronicle or Dkron")
+    verbs = add_noun(
+        nouns, "import", "migrate jobs from crontabs, systemd timers, Cronicle or Dkron"
+    )
+    add_cron(verbs, "cron")
     add_systemd(verbs)
     _add(
         verbs,

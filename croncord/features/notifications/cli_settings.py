@@ -7,7 +7,14 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, print_json, print_table
-from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
+from croncord.cli.parser import (
+    Verbs,
+    add_verb,
+    at_least_one,
+    choose_common_options,
+    duration,
+    entries,
+)
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS, ReportPlan
@@ -121,6 +128,10 @@ def add_settings(verbs: Verbs[Any]) -> None:
         help="interval between pings of the dead man's switch",
     )
     verb.add_argument("--no-heartbeat", action="store_true", help="turn off the dead man's switch")
+    choose_common_options(
+        verb,
+        "--channel --on --route --link --smtp-host --smtp-port --smtp-security --smtp-sender --smtp-username --smtp-password-file --json",
+    )
 
 
 def _add_oauth_options(verb: argparse.ArgumentParser) -> None:

@@ -13,7 +13,16 @@ from croncord.cli.jobs.checks import note_warnings
 from croncord.cli.jobs.plan_output import note_remarks, print_item
 from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, note, print_fields, print_table
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, duration, entries, whole_number
+from croncord.cli.parser import (
+    Nouns,
+    Verbs,
+    add_noun,
+    add_verb,
+    choose_common_options,
+    duration,
+    entries,
+    whole_number,
+)
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
 from croncord.domain.fields import read_fields
@@ -68,14 +77,15 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 def _add_set(verbs: Verbs[Any]) -> None:
-    add = add_verb(
+    verb = add_verb(
         verbs,
         "set",
         connected(set_source),
         "create a source or change the given settings, and wait for its sync; exits with 1 if that fails",
         example="croncord source set shop --repository https://git.example.com/shop.git --path jobs/\n"
         "croncord source set shop --password-file token.txt",
-    ).add_argument
+    )
+    add = verb.add_argument
     add("source", metavar="NAME", help="source name")
     add("--repository", metavar="URL", help="HTTPS, SSH or file URL; required for a new source")
     add("--branch", help="branch to follow; default: main")
@@ -117,6 +127,10 @@ def _add_set(verbs: Verbs[Any]) -> None:
         add(option, dest=f"{field}_file", metavar="FILE|-", help=about)
     add("--remove-credential", action="store_true", help="delete the stored password or SSH key")
     add("--no-wait", action="store_true", help="return as soon as the settings are saved")
+    choose_common_options(
+        verb,
+        "--repository --branch --path --every --prune --password-file --ssh-key-file --known-hosts --json",
+    )
 
 
 def _add_sync(verbs: Verbs[Any]) -> None:

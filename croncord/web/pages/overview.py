@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from aiohttp import web
 
@@ -15,7 +15,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.totals import Total
 from croncord.operations import ReadInput
 from croncord.operations.cluster import ClusterView
-from croncord.operations.health_checks import has_leader, is_expected
+from croncord.operations.health_checks import has_leader, nodes_up, unlisted_checks
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 from croncord.operations.timeline import NextJob, Pace, TimelineQuery
@@ -32,7 +32,7 @@ from croncord.service.runs.totals import job_name, last_failed_run
 from croncord.state.failures.reading import failing_job_set, has_succeeded_since
 from croncord.state.state import ClusterState
 from croncord.web import auth
-from croncord.web.format import count, instant
+from croncord.web.format import instant
 from croncord.web.pages.first_steps import FirstSteps, first_steps, is_beginning
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.problems.listing import header_count, heading
@@ -40,8 +40,6 @@ from croncord.web.pages.problems.rows import Filters, RowViews
 from croncord.web.pages.runs.waiting import waiting_runs
 
 _PROBLEMS, _RUNNING, _APPROVALS, _UPCOMING = 6, 8, 10, 5
-_SAID_ELSEWHERE: Final = frozenset({"quorum", "spare", "pause", "jobs"})
-"""The health checks that the heading, a note or the list stands for."""
 
 
 class _Closed(StrEnum):
@@ -88,7 +86,7 @@ class Overview:
         rows = await services.get(ProblemRows).of(caller, tags)
         views = RowViews(services, caller, filters)
         coverage = await alert_coverage(services.state_client, caller)
-        checks = _unlisted_checks(cluster)
+        checks = unlisted_checks(cluster)
         total = await header_count(services, caller, rows, filters)
         title = _other_heading(cluster, rows.counted, checks, jobs, tags)
         steps = await self._first_steps(caller, cluster, has_alerts=coverage.is_set_up)
@@ -99,7 +97,7 @@ class Overview:
             "heading": title or heading(rows.counted, total),
             "has_leader": has_leader(cluster),
             "jobs_total": jobs,
-            "nodes_up": _nodes_up(cluster),
+            "nodes_up": nodes_up(cluster),
             "checks": checks,
             "problem_list": await views.listing(rows.open[:_PROBLEMS], rows),
             "problems_total": len(rows.open),
@@ -197,20 +195,6 @@ def _other_heading(
     if not jobs:
         return f"No jobs tagged {' and '.join(tags)}" if tags else "No jobs yet"
     return ""
-
-
-def _nodes_up(cluster: ClusterView) -> str:
-    nodes = [it for it in cluster.nodes if is_expected(it)]
-    up, expected = sum(it.state != "down" for it in nodes), len(nodes) + len(cluster.awaited_nodes)
-    total = count(expected, "node")
-    return f"{total} up" if up == expected else f"{up:,} of {total} up"
-
-
-def _unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:
-    """Return the failed checks that are no problem, or have not lasted long enough to be one."""
-    known = _SAID_ELSEWHERE | {it.check.check for it in cluster.problems}
-    failed = (it for it in cluster.health.checks if it.verdict != "ok" and it.check not in known)
-    return sorted(failed, key=lambda it: it.verdict != "bad")
 
 
 def _closed_failures(

@@ -17,14 +17,14 @@ CREATE = ["job", "create", "a", "--script", "-"]
 
 WRONG = [
     ([], "commands:"),
-    (["jbo", "list"], "Did you mean `job`?"),
+    (["jbo", "list"], "Did you mean `croncord job list`?"),
     (["job", "pause", "a", "--for", "400d"], "--for: '400d' is not between 1 second and 366 days"),
     (["frobnicate"], "Run `croncord --help` to list the commands"),
     (["--nope"], "unrecognized arguments: --nope"),
-    (["job"], "the following arguments are required: COMMAND"),
-    (["job", "lst"], "Did you mean `list`?"),
-    (["job", "list", "--jsn"], "Did you mean `--json`?"),
-    (["job", "delete", "a", "--prune"], "Run `croncord job delete --help` for usage"),
+    (["job"], "`croncord job` needs a command"),
+    (["job", "lst"], "Did you mean `croncord job list`?"),
+    (["job", "list", "--jsn"], "Did you mean `croncord job list --json`?"),
+    (["job", "delete", "a", "--prune"], "Run `croncord job delete --help-all`"),
     (["job", "list", "--js"], "unrecognized arguments: --js"),
     (["job", "list", "--limit", "0"], "'0' is not a positive integer"),
     (["job", "list", "--limit", "many"], "'many' is not a positive integer"),
@@ -39,13 +39,13 @@ WRONG = [
         "'soon' is not a valid duration (examples: 90s, 5 min, 1h30m)",
     ),
     ([*CREATE, "--timeout", "-5"], "'-5' is not a valid duration"),
-    ([*CREATE, "--overlap", "skp"], "Did you mean `skip`?"),
+    ([*CREATE, "--overlap", "skp"], "--script - --overlap skip`?"),
     ([*CREATE, "--dst", "never"], "invalid choice: 'never'"),
     ([*CREATE, "--start-at", "tomorrow"], "is not a time such as 2027-01-01 or"),
     (["job", "apply"], "required: -f/--file"),
     (["job", "apply", "-f", "/nowhere.toml"], "'/nowhere.toml' does not exist"),
     (["job", "run", "a", "--env", "X"], "'X' is not in KEY=VALUE format"),
-    (["run", "list", "--state", "faild"], "Did you mean `failed`?"),
+    (["run", "list", "--state", "faild"], "Did you mean `croncord run list --state failed`?"),
     (["run", "list", "--since", "soon"], "is not a time"),
     (["run", "kill", "r", "--grace", "x"], "is not a valid duration"),
     (["run", "logs"], "required: RUN"),
@@ -90,7 +90,7 @@ ASKS_NO_NODE = (
 def commands():
     """Every command of the tree: its words, and its parser."""
     for noun in NOUNS:
-        if noun in ("serve", "demo"):
+        if noun in ("serve", "demo") or NOUNS[noun].is_replaced:
             continue
         yield from below([noun], noun_parser(NOUNS[noun]))
 
@@ -147,12 +147,6 @@ def croncord(*arguments):
 
 def test_the_program_prints_its_version():
     assert croncord("--version").stdout == f"croncord {__version__}\n"
-
-
-def test_the_programs_help_lists_every_noun():
-    shown = croncord("--help")
-    assert shown.returncode == 0
-    assert all(f"  {noun} " in shown.stdout for noun in NOUNS)
 
 
 @pytest.mark.heavy

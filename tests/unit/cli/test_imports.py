@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from croncord.__main__ import NODE_NOUNS, NOUNS
-from croncord.cli.hints import verbs_of
+from croncord.cli.command_tree import verbs_of
 from croncord.cli.main import noun_parser
 
 SERVER = {
@@ -24,10 +24,11 @@ BUDGETS = {
     "--help": (55, CLIENT),
     "completion bash": (55, CLIENT),
     "jo\t": (55, CLIENT),
+    "status": (125, SCHEDULES),
     "job list": (110, SCHEDULES),
     "job show a": (110, SCHEDULES),
     "job run a": (135, SCHEDULES),
-    "job pause a": (115, SCHEDULES),
+    "job pause a": (120, SCHEDULES),
     "job history a": (130, SCHEDULES),
     "job edit a --timeout 1h": (130, SCHEDULES),
     "job sh\t": (110, SCHEDULES),
@@ -53,7 +54,7 @@ BUDGETS = {
     "audit --help": (110, SCHEDULES),
     "discover --help": (130, SCHEDULES),
     "crontab --help": (210, set()),
-    "import --help": (235, set()),
+    "import --help": (240, set()),
     "mcp --help": (100, SCHEDULES),
 }
 """By command line: how many of our modules it may import, and what it must avoid besides SERVER.

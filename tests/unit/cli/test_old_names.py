@@ -52,6 +52,14 @@ def test_an_old_name_has_the_same_handler_options_and_help(old, new, arguments, 
     assert text.startswith(f"usage: croncord {new} ")
 
 
+def test_crontab_import_is_import_cron():
+    def parsed(line):
+        found = vars(noun_parser(NOUNS[line.split()[0]]).parse_args(line.split()))
+        return found | {"noun": None, "verb": None}
+
+    assert parsed("crontab import a --paused") == parsed("import cron a --paused")
+
+
 def test_the_old_run_commands_print_the_same(croncord, node):
     async def play():
         backend = node.backend
@@ -117,7 +125,7 @@ def test_help_lists_only_the_new_names(command, new_names, capsys):
 def test_the_error_for_a_typo_shows_only_new_names(typo, suggested, capsys):
     status, text = printed(capsys, typo)
     assert status == 2
-    assert f"Did you mean `{suggested}`?" in text
+    assert re.search(rf"`croncord (run |webhook )?{suggested}\b", text.partition("hint:")[2])
     assert not set(re.findall(r"\w+", text)) & OLD_NAMES
 
 

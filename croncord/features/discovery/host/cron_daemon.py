@@ -86,11 +86,9 @@ class CronDaemon:
 
     def why_not_edited(self, owner: str) -> str:
         if not self.is_supported:
-            return (
-                f"the entries of {self.cron.name} cannot be adopted; use `croncord crontab import`"
-            )
+            return f"the entries of {self.cron.name} cannot be adopted; use `croncord import cron`"
         if owner and not self.is_debian and self.has_option("c"):
-            return "cronie shares this crontab with other hosts; use `croncord crontab import`"
+            return "cronie shares this crontab with other hosts; use `croncord import cron`"
         return ""
 
     def drops_comment(self, owner: str, number: int) -> bool:

@@ -1,4 +1,4 @@
-"""`croncord crontab import`: import crontabs as jobs and keep the jobs in sync."""
+"""`croncord import cron`: import crontabs as jobs and keep the jobs in sync."""
 
 import argparse
 import socket
@@ -12,7 +12,7 @@ from croncord.cli.calling import connected
 from croncord.cli.jobs.local_plan import with_script_diff
 from croncord.cli.jobs.plan_output import print_item
 from croncord.cli.output import ask, can_ask, echo, note, print_json
-from croncord.cli.parser import Nouns, add_noun, add_verb
+from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
@@ -47,16 +47,20 @@ _NOT_A_NODE: Final = "run on any node, because this host is not a node (see --no
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    verbs = add_noun(nouns, "crontab", "migrate jobs from crontabs")
+    """Add `crontab import`, the earlier name of `import cron`."""
+    add_cron(add_noun(nouns, "crontab", "migrate jobs from crontabs"), "import")
+
+
+def add_cron(verbs: Verbs[Any], name: str) -> None:
     verb = add_verb(
         verbs,
-        "import",
+        name,
         _import,
         "create a job for each crontab line; import again later to apply changes to the crontabs",
         example=(
-            "croncord crontab import --all --dry-run\n"
-            "croncord crontab import /etc/cron.d --tz Europe/Berlin --paused\n"
-            "crontab -l | croncord crontab import - --user ada"
+            "croncord import cron --all --dry-run\n"
+            "croncord import cron /etc/cron.d --tz Europe/Berlin --paused\n"
+            "crontab -l | croncord import cron - --user ada"
         ),
     )
     verb.add_argument(

@@ -1,4 +1,4 @@
-"""Output of `croncord crontab import`: parsed lines, changes and next steps."""
+"""Output of `croncord import cron`: parsed lines, changes and next steps."""
 
 from collections.abc import Sequence
 from typing import Any

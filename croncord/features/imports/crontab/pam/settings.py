@@ -17,7 +17,7 @@ from croncord.features.imports.crontab.origin import digest_of, origin_of
 
 NOT_CONSIDERED: Final = (
     "/etc/environment, the locale, limits.conf and expired accounts were not considered. To import "
-    "what cron gets from them through PAM, run `croncord crontab import --all` on the crontab's host"
+    "what cron gets from them through PAM, run `croncord import cron --all` on the crontab's host"
 )
 _NICE: Final = "pam.nice"
 _OPEN_FILES: Final = "pam.open_files"

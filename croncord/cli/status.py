@@ -1,0 +1,159 @@
+"""`croncord status`: what is wrong, what is running and which nodes are up, on one screen."""
+
+import argparse
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final, Literal
+
+from croncord.cli import format as fmt
+from croncord.cli.calling import connected
+from croncord.cli.output import echo, paint, print_json
+from croncord.cli.parser import Nouns, add_verb
+from croncord.client.http import Transport
+from croncord.domain.health import HealthCheck, named
+from croncord.errors import NoLeader
+from croncord.operations import ReadInput
+from croncord.operations.cluster import GET_CLUSTER, ClusterView
+from croncord.operations.health_checks import (
+    has_leader,
+    health_of,
+    is_expected,
+    nodes_up,
+    unlisted_checks,
+)
+from croncord.operations.problems import LIST_PROBLEMS, OpenProblem, ProblemsQuery
+from croncord.operations.runs import LIST_RUNS, RunsQuery, RunView
+
+_ITEMS_READ: Final = 100
+_CAUSES_SHOWN: Final = 4
+_RUNS_SHOWN: Final = 3
+_NODES_SHOWN: Final = 8
+_ERROR_COLUMNS: Final = 150
+_COLOURS: Final = {"ok": "green", "warning": "yellow", "bad": "red"}
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    about = "show what is wrong, what is running and which nodes are up"
+    verb = add_verb(nouns, "status", connected(_show_status), about, example="croncord status")
+    verb.description = (
+        "Show what is wrong, what is running and which nodes are up.\n"
+        "Exits with 1 if something needs attention, or with 3 if there is no leader."
+    )
+
+
+async def _show_status(client: Transport, args: argparse.Namespace) -> int:
+    reply = await client.call(GET_CLUSTER, ReadInput())
+    cluster = reply.value
+    # Without a leader, waiting for a quorum to confirm the lists would only delay the report.
+    stale: Literal["", "allow"] = "" if has_leader(cluster) else "allow"
+    at_most = None if args.json else _ITEMS_READ
+    problems = await client.call_all(LIST_PROBLEMS, ProblemsQuery(stale=stale), at_most=at_most)
+    running, queued = [
+        await client.call_all(LIST_RUNS, RunsQuery(state=(state,), stale=stale), at_most=at_most)
+        for state in ("running", "pending")
+    ]
+    checks = unlisted_checks(cluster)
+    if args.json:
+        lists = {"problems": problems.json, "running": running.json, "queued": queued.json}
+        print_json({"cluster": reply.json, **lists})
+    else:
+        _print_heading(cluster)
+        for line in (*_problem_lines(problems.value), *_check_lines(checks)):
+            echo(fmt.printable(line))
+        echo()
+        for line in (*_run_lines(running.value, queued.value), "", *_node_lines(cluster)):
+            echo(fmt.printable(line))
+    if not has_leader(cluster):
+        return NoLeader.exit_code
+    has_open_problem = any(not it.acknowledged_at for it in problems.value)
+    return 1 if has_open_problem or any(it.verdict == "bad" for it in checks) else 0
+
+
+def _print_heading(cluster: ClusterView) -> None:
+    health = health_of(cluster)
+    echo(paint(fmt.printable(health.title), _COLOURS[health.verdict]))
+    if not has_leader(cluster):
+        for line in _check_lines([it for it in health.checks if it.check == "quorum"]):
+            echo(fmt.printable(line))
+    if cluster.paused:
+        echo("  No scheduled runs start while the cluster is paused.")
+        echo("    -> croncord cluster resume")
+    if not cluster.jobs and has_leader(cluster):
+        echo("  There are no jobs yet. To create one, see `croncord job create --help`.")
+
+
+def _problem_lines(problems: Sequence[OpenProblem]) -> Iterator[str]:
+    """Describe the first causes of the unacknowledged problems, and count the rest."""
+    needing_attention = [it for it in problems if not it.acknowledged_at]
+    keys = {it.key for it in needing_attention}
+    causes: dict[tuple[str, str], list[OpenProblem]] = {}
+    for it in needing_attention:
+        if it.caused_by not in keys:
+            # Jobs that fail with one error share their lines.
+            cause = (it.summary, it.detail) if it.kind == "failure" else (it.key, "")
+            causes.setdefault(cause, []).append(it)
+    for group in [*causes.values()][:_CAUSES_SHOWN]:
+        affected = sorted({it.name for it in needing_attention if it.caused_by == group[0].key})
+        yield from _cause_lines(group, affected)
+    if len(causes) > _CAUSES_SHOWN or len(problems) == _ITEMS_READ:
+        yield "  For the other problems: croncord problem list"
+    elif acknowledged := [*dict.fromkeys(it.name for it in problems if it.acknowledged_at)]:
+        yield f"  Acknowledged: {named(acknowledged)}"
+
+
+def _cause_lines(group: Sequence[OpenProblem], affected: Sequence[str]) -> Iterator[str]:
+    first = group[0]
+    times = [it.since for it in group if it.since]
+    since = f" ({fmt.relative(min(times), datetime.now(UTC))})" if times else ""
+    yield f"  {named([it.name for it in group])} {first.summary}{since}"
+    if first.detail:
+        yield f"    {fmt.clip(first.detail, _ERROR_COLUMNS)}"
+    if affected:
+        yield f"    This affects {named(affected)}."
+    if len(group) > 1:
+        yield "    -> croncord failure list"
+    elif first.advice:
+        yield f"    -> {first.advice}"
+
+
+def _check_lines(checks: Sequence[HealthCheck]) -> Iterator[str]:
+    for it in checks[:_CAUSES_SHOWN]:
+        yield f"  {it.message}"
+        if it.advice:
+            yield f"    -> {it.advice}"
+    if checks[_CAUSES_SHOWN:]:
+        yield "  For the other checks: croncord doctor"
+
+
+def _run_lines(running: Sequence[RunView], queued: Sequence[RunView]) -> Iterator[str]:
+    now = datetime.now(UTC)
+    yield f"{_count(running)} running" if running else "Nothing is running"
+    for it in running[:_RUNS_SHOWN]:
+        started = f", started {fmt.relative(it.claimed_at, now)}" if it.claimed_at else ""
+        place = f" on {it.node}" if it.node else ""
+        yield f"  {fmt.cell(it.job)}{place}{started}"
+    if running[_RUNS_SHOWN:]:
+        yield "  For the others: croncord run list --state running"
+    if queued:
+        yield f"{_count(queued)} queued: {named([*dict.fromkeys(map(_queued_name, queued))])}"
+
+
+def _queued_name(run: RunView) -> str:
+    needs_approval = run.approval and not run.approval.by
+    return fmt.cell(run.job) + (" (needs approval)" if needs_approval else "")
+
+
+def _count(runs: Sequence[RunView]) -> str:
+    return f"{len(runs)} or more" if len(runs) == _ITEMS_READ else str(len(runs))
+
+
+def _node_lines(cluster: ClusterView) -> Iterator[str]:
+    names: dict[str, list[str]] = {"up": []}
+    for it in filter(is_expected, cluster.nodes):
+        names.setdefault(it.state, []).append(it.name)
+    names["not returned"] = [it.name for it in cluster.awaited_nodes]
+    up = names.pop("up")
+    yield nodes_up(cluster) + (f": {named(up, shown=_NODES_SHOWN)}" if up else "")
+    for state, others in names.items():
+        if others:
+            yield f"  {state}: {named(others, shown=_NODES_SHOWN)}"
