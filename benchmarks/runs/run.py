@@ -2,7 +2,7 @@
 
     python benchmarks/runs/run.py [COUNT]
 
-The compiled shim takes part where it is built (docs/reference/node-details.md).
+The compiled shim takes part where it is built (docs/reference/nodes.md).
 
 Prints a table: wall time and processor time of one `true` script at a time, runs per second with
 twenty at once, and the memory that a running one adds. Processor time is that of this process and

@@ -80,7 +80,7 @@ _PATHS: Final = {
     "/discover/changes": ("/discover/changes?job={adopted}",),
     "/discover/{action}": ("/discover/adopt?all=1", "/discover/release?host={node}"),
     "/docs/search": ("/docs/search?q=time+zone",),
-    "/docs/{path}": ("/docs/start/quick-start",),
+    "/docs/{path}": ("/docs/start/first-job",),
     "/failures/acknowledge": ("/failures/acknowledge?job={job}",),
     "/find": ("/find", "/find?q=backup", "/find?q=nothing"),
     "/jobs": ("/jobs", "/jobs?q=backup", "/jobs?state=failed", "/jobs?sort=last_run"),

@@ -71,7 +71,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         label="a daylight saving change skipped that time",
         rule="dst",
         advice="Check the job's `dst` field.",
-        guide="jobs/schedules#daylight-saving-time-dst",
+        guide="reference/schedules#daylight-saving-time-dst",
     ),
     Reason.DST_REPEAT: ReasonInfo(
         states=(),
@@ -81,7 +81,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         label="a daylight saving change repeated that time",
         rule="dst",
         advice="Check the job's `dst` field.",
-        guide="jobs/schedules#daylight-saving-time-dst",
+        guide="reference/schedules#daylight-saving-time-dst",
     ),
     Reason.QUEUE_FULL: ReasonInfo(
         states=(RunState.SKIPPED,),
@@ -119,7 +119,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
             "Check the leader's CPU and disk, and the job's misfire policy. This reason is "
             "unrelated to the [event](events.md) `late`."
         ),
-        guide="jobs/schedules#misfires",
+        guide="reference/schedules#misfires",
     ),
     Reason.NO_QUORUM: ReasonInfo(
         states=(RunState.MISSED,),
@@ -238,7 +238,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         states=(RunState.SKIPPED, RunState.MISSED, RunState.KILLED),
         explanation="the job was deleted",
         label="the job was deleted",
-        guide="jobs/deleting",
+        guide="jobs/editing#deleting-and-restoring-a-job",
     ),
     Reason.RESTORED: ReasonInfo(
         states=(RunState.SKIPPED, RunState.LOST),
@@ -248,7 +248,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         ),
         label="the cluster was restored from a backup",
         rule="restore",
-        guide="operate/backup#runs-after-a-restore",
+        guide="reference/backups#runs-after-a-restore",
     ),
     Reason.CLOCK_SET_BACK: ReasonInfo(
         states=(RunState.SKIPPED,),
@@ -271,7 +271,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         rule="start_at and end_at",
         dropped_because="it was outside the job's start and end dates",
         advice="Change or remove that date.",
-        guide="jobs/schedules#start-and-end-dates",
+        guide="reference/schedules#start-and-end-dates",
     ),
     Reason.PERMISSION_REVOKED: ReasonInfo(
         states=(RunState.SKIPPED,),
@@ -302,7 +302,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
             "Read the run's detail. Look for a failover at that time, and check the leader and "
             "the node that the detail names."
         ),
-        guide="reference/run-details#cluster-delay",
+        guide="reference/runs#cluster-delay",
     ),
     Reason.LOG_TEXT: ReasonInfo(
         states=(RunState.FAILED,),
@@ -311,14 +311,14 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         rule="fail_on_text",
         words="the script printed a failure text",
         advice="Read the run's error, which is that line.",
-        guide="jobs/exit-codes#texts-in-the-log",
+        guide="jobs/retries#texts-in-the-log",
     ),
     Reason.WARNING: ReasonInfo(
         states=(RunState.SUCCEEDED,),
         explanation="the job counts this exit code as a warning",
         label="succeeded with a warning",
         rule="exit_codes.warning",
-        guide="jobs/exit-codes#warnings",
+        guide="jobs/retries#warnings",
     ),
     Reason.NOTHING_TO_DO: ReasonInfo(
         states=(RunState.SUCCEEDED, RunState.SKIPPED),
@@ -326,7 +326,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         label="there was nothing to do",
         rule="exit_codes.nothing",
         advice="Nothing.",
-        guide="jobs/exit-codes#nothing-to-do",
+        guide="jobs/retries#nothing-to-do",
     ),
     Reason.WAIT_EXPIRED: ReasonInfo(
         states=(RunState.MISSED, RunState.SKIPPED),
@@ -352,7 +352,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         rule="rollout",
         dropped_because="the rollout stopped",
         advice="Fix the job, then run `croncord run continue RUN`.",
-        guide="workflows/rollouts#stopping-and-rerunning",
+        guide="workflows/fan-out#stopping-and-rerunning",
     ),
     Reason.ROLLOUT_HELD: ReasonInfo(
         states=(RunState.PENDING,),
@@ -360,7 +360,7 @@ REASONS: Final[Mapping[str, ReasonInfo]] = {
         label="a node that the rollout has changed is down",
         rule="rollout",
         advice="Bring the node back, remove it, or kill the group.",
-        guide="workflows/rollouts#nodes-that-are-down",
+        guide="workflows/fan-out#nodes-that-are-down",
     ),
     Reason.NODE_STOPPED: ReasonInfo(
         states=(RunState.FAILED, RunState.KILLED),

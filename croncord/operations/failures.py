@@ -26,7 +26,7 @@ class FailuresQuery(ReadInput, frozen=True, kw_only=True):
 
 
 class FailureView(View, frozen=True, kw_only=True):
-    """Work that is still owed, with the last run that failed, timed out, or was lost, missed or dropped."""
+    """Work that has not succeeded yet, with the last run that failed, timed out, or was lost, missed or dropped."""
 
     run: str
     job: str

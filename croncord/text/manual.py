@@ -1,6 +1,6 @@
 """Where the manual is, and which of its pages explains an error, a run reason or a check.
 
-A member serves `docs/jobs/scripts.md` at `/docs/jobs/scripts`. Links are written in that form, in messages
+A member serves `docs/start/scripts.md` at `/docs/start/scripts`. Links are written in that form, in messages
 and templates too, so that a test can find and follow them.
 """
 
@@ -14,7 +14,7 @@ from croncord.errors import FieldError
 PREFIX: Final = "/docs/"
 _ERROR_LINKS: Final = {
     "unauthenticated": "/docs/secure/users#api-tokens",
-    "forbidden": "/docs/secure/roles",
+    "forbidden": "/docs/secure/users#roles",
     "job-managed": "/docs/automate/git-sources",
     "too-large": "/docs/reference/limits",
     "no-leader": "/docs/operate/troubleshooting-nodes#the-cluster-has-no-leader",
@@ -39,7 +39,7 @@ def anchor_of(heading: str) -> str:
 def error_link(kind: str, errors: Iterable[FieldError] = ()) -> str:
     """Return the link for a `CronCordError.kind` and its invalid fields; empty if there is none."""
     if any(it.field == "schedule" for it in errors):
-        return "/docs/jobs/schedules#cron-syntax"
+        return "/docs/start/schedules#cron-syntax"
     return _ERROR_LINKS.get(kind, "")
 
 

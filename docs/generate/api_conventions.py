@@ -19,13 +19,13 @@ TOKEN=$(cat $DATA/admin.token)
 CURL_CA_BUNDLE=$DATA/ca.pem curl -H "Authorization: Bearer $TOKEN" "$(cat $DATA/address)/api/v1/jobs"
 ```
 
-Each endpoint states the role that it requires. See [Access control](../secure/roles.md) for roles and scopes.
+Each endpoint states the role that it requires. See [Access control](../secure/users.md#roles) for roles and scopes.
 
 ## Request and response format
 
 - Request and response bodies are JSON, encoded as UTF-8, unless an endpoint lists another media type.
 - Timestamps are in ISO 8601 format, in UTC with milliseconds, for example `2027-01-01T02:30:00.000Z`.
-- The query parameters `since` and `until` also accept [relative times](../jobs/logs.md#relative-times) such as `12h`, in UTC.
+- The query parameters `since` and `until` also accept [relative times](runs.md#relative-times) such as `12h`, in UTC.
   Each request resolves them again, so use timestamps for a range that must not move between pages.
 - A request that contains an unknown field is rejected.
 - You can repeat a query parameter whose type is a list, as in `?tag=a&tag=b` or `?tag[]=a&tag[]=b`. A job must match
@@ -62,7 +62,7 @@ matches a new job with the name of a deleted one, unless the URL has the job's I
 `ETag` is only the number.
 
 A write that changes nothing keeps the version. Pausing and resuming keep it too, so `PUT` and `jobs:apply`
-[keep a pause](../jobs/pausing.md#saving-a-paused-job) unless you ask to end it.
+[keep a pause](schedules.md#saving-a-paused-job) unless you ask to end it.
 
 ## Idempotent requests
 

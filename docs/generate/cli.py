@@ -31,8 +31,8 @@ from docs.generate.markdown import (
 Parser = argparse.ArgumentParser
 
 INTRODUCTION: Final = """
-This page lists every command of `croncord`. Add `--help` to a command to see its options in the terminal. For a first
-tour, see [Command line](../automate/cli.md).
+This page lists every command of `croncord`. In the terminal, `--help` shows the common options of a command, and
+`--help-all` shows all of them. `crontab import` is an earlier name of `import cron`. For a first tour, see [Command line](../automate/cli.md).
 """
 CONNECTION: Final = """
 Every command that contacts a node takes these options, before or after its name. A command whose usage shows `--json`
@@ -42,7 +42,7 @@ JOB_OPTIONS: Final = "It also takes the option of each [job field](../job-fields
 SETTING_OPTIONS: Final = "It also takes the option of each [node setting](../settings.md)."
 _EXIT_STATUSES: Final = {
     0: "Success.",
-    1: "The operation failed. With `--wait`, the run did not succeed.",
+    1: "The operation failed. With `--wait`, the run did not succeed. For `status`, something needs attention.",
     2: "An argument, value or setting is invalid.",
     3: "No node or no leader responded, or the outcome is unknown.",
     4: "The token is invalid, or lacks the permission.",

@@ -13,19 +13,19 @@ NOTES: Final = f"""
 - *Refused* means that the request fails with status 409 and creates no run.
 - The time before `start_at` counts like the time after `end_at`.
 - The table is for a pause or blackout that is in effect when the run is triggered. If a run that it would stop already
-  exists, it is [held](../jobs/pausing.md#held-runs) instead. Delayed runs are never held. If the cluster cannot start
+  exists, it is [held](schedules.md#held-runs) instead. Delayed runs are never held. If the cluster cannot start
   one within `misfire.window_seconds`, it is `missed`.
 - A job pause skips a delayed run only if the job was paused after the request.
 - Approval applies only to jobs with an `approver`. If that is set or raised to `admin` after a delayed run was
   requested, the run waits for approval when it is due. See
   [Approving a step](../workflows/dependencies.md#approving-a-step).
-- [Dropped runs](notification-details.md#dropped-runs) explains the last column.
+- [Dropped runs](alerts.md#dropped-runs) explains the last column.
 
 The concurrency policy has these exceptions:
 
 - For a job that [runs on every node](../jobs/placement.md#running-on-every-node), the policy applies to each node
   separately.
-- With `rollout` or `for_each`, it applies between whole [run groups](../workflows/rollouts.md) instead.
+- With `rollout` or `for_each`, it applies between whole [run groups](../workflows/fan-out.md#rollouts) instead.
 - A run of a job with [`wait_for`](../workflows/waiting.md), or one with `--business-date`, is never skipped or replaced
   by the policy. It waits for the active run.
 - With `replace`, reruns and the steps of a backfill wait instead of killing the active run.
@@ -64,7 +64,7 @@ def page() -> Page:
     require_all(Source, (it.source for it in _ROWS), "docs/generate/gates.py")
     rows = [_cells(it) for it in _ROWS]
     gates = table(list(rows[0]), (list(it.values()) for it in rows))
-    return ["# Triggers and gates", INTRODUCTION, gates, NOTES]
+    return ["# What starts or holds a run", INTRODUCTION, gates, NOTES]
 
 
 def _cells(row: _Row) -> dict[str, str]:

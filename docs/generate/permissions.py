@@ -6,7 +6,7 @@ from docs.generate.markdown import Page, sentence, table
 from tests.support.web.access_table import CALLERS, ROWS
 
 INTRODUCTION: Final = """
-This table shows what each combination of [role, grant and scope](../secure/roles.md) can do. "Operator of team-a" means a
+This table shows what each combination of [role, grant and scope](../secure/users.md#roles) can do. "Operator of team-a" means a
 grant with the role `operator` and the tag `team-a`.
 
 - ✓ means that the action is allowed.

@@ -18,7 +18,7 @@ ABOUT_REASONS: Final = """
 A reason names the rule or fault that caused a run's state. `croncord job why NAME` explains it for a particular run.
 """
 JOBS: Final = """
-While a job is not paused and has no active run, it has the [state of its newest runs](run-details.md#job-state).
+While a job is not paused and has no active run, it has the [state of its newest runs](runs.md#job-state).
 """
 _JOB_STATES: Final = {
     "paused": "The job is paused.",

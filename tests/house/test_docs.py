@@ -84,7 +84,7 @@ def test_every_page_of_every_release_has_a_successor():
     moved = tomllib.loads((DOCS / "redirects.toml").read_text())
     folders = [release.source / "docs" for release in releases()]
     old = {str(page.relative_to(folder)) for folder in folders for page in folder.rglob("*.md")}
-    assert {"operations.md", "operate/upgrades.md"} <= old
+    assert {"operations.md", "start/upgrade.md"} <= old
     served = [name for name in old if not name.startswith("internals/")]
     assert [name for name in served if not (DOCS / moved.get(name, name)).is_file()] == []
 

@@ -39,7 +39,7 @@ def test_package_installs_on_bare_debian_and_runs_the_first_job_of_the_readme(pa
         croncord job run write --wait
         stat -c 'owner: %U' /tmp/written-by-job
         croncord --version
-        head -n 1 /usr/share/doc/croncord/manual/jobs/scripts.md
+        head -n 1 /usr/share/doc/croncord/manual/start/scripts.md
         python3.11 -c '{READ_MANUAL}' "$(cat /var/lib/croncord/address)"
     """)
     lines = output.splitlines()

@@ -31,7 +31,7 @@ def about_files(
     if files.has_containers and user.pw_uid != previous.pw_uid:
         yield (
             f"warning: container jobs need a runtime that {user.pw_name} can use. "
-            "See /docs/operate/container-runtime in the manual."
+            "See /docs/reference/containers#set-up-a-container-runtime in the manual."
         )
     if warning := about_adopted_entries(previous, user):
         yield warning

@@ -35,7 +35,7 @@ class Group(NamedTuple):
 GROUPS: Final = (
     Group("basics", "Basics", (
         Section(
-            "script", "Schedule and script", "jobs/scripts",
+            "script", "Schedule and script", "start/scripts",
             "name schedule timezone script heartbeat ping_grace_seconds",
         ),
         Section(
@@ -45,7 +45,7 @@ GROUPS: Final = (
     )),
     Group("execution", "Execution", (
         Section(
-            "environment", "Timeout and environment", "jobs/scripts",
+            "environment", "Timeout and environment", "start/scripts",
             "timeout_seconds user environment secrets working_directory run_like",
         ),
         Section(
@@ -68,12 +68,12 @@ GROUPS: Final = (
             "delivery pause_after_failures recovery",
         ),
         Section(
-            "notify", "Notifications", "jobs/alerts",
+            "notify", "Notifications", "start/get-alerts",
             "notify.channels notify.on expect_within_seconds notify.too_long_seconds must_end_by "
             "notify.after_failures notify.ignore_unusual notify.muted",
         ),
         Section(
-            "exit_codes", "Exit codes and log texts", "jobs/exit-codes",
+            "exit_codes", "Exit codes and log texts", "jobs/retries#exit-codes",
             "fail_on_text warn_on_text exit_codes.success exit_codes.warning exit_codes.nothing exit_codes.no_retry",
         ),
     )),
@@ -103,11 +103,11 @@ GROUPS: Final = (
             "after after_mode",
         ),
         Section(
-            "when", "Schedule options", "jobs/schedules",
+            "when", "Schedule options", "reference/schedules",
             "calendars start_at end_at jitter_seconds dst paused",
         ),
         Section(
-            "misfire", "Missed runs", "jobs/schedules",
+            "misfire", "Missed runs", "reference/schedules#misfires",
             "misfire.policy misfire.window_seconds misfire.max_runs misfire.per_minute misfire.if_host_was_up",
         ),
         Section(

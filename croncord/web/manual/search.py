@@ -2,6 +2,7 @@
 
 import re
 import weakref
+from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -53,10 +54,12 @@ class Index:
             "CREATE VIRTUAL TABLE sections"
             " USING fts5(link UNINDEXED, weight UNINDEXED, page, heading, text, words, tokenize=porter)"
         )
-        words = dict(_other_words(sources))
+        words: defaultdict[str, str] = defaultdict(str)
+        for link, others in _other_words(sources):
+            words[link] += f" {others}"
         for name, source in sources.pages.items():
             if name != INDEX:
-                rows = [(*it, words.get(it[0], "")) for it in _sections(name, source)]
+                rows = [(*it, words[it[0]]) for it in _sections(name, source)]
                 self._database.executemany("INSERT INTO sections VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     def search(self, typed: str, limit: int) -> list[Match]:

@@ -19,7 +19,7 @@ class Source(NamedTuple):
     """A Markdown file."""
 
     path: str
-    """Relative to the checkout, like `docs/jobs/scripts.md`."""
+    """Relative to the checkout, like `docs/start/scripts.md`."""
     text: str
 
     @property

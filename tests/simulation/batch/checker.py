@@ -92,7 +92,7 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
         is_repeated = run.attempt > 1 or _same_step(seen, launch)[0] is not launch
         is_repeated = is_repeated or _repeats_a_failed_date(seen, launch, run)
-        # Missing work or inputs warn (jobs/exit-codes.md, reference/waiting-details.md).
+        # Missing work or inputs warn (jobs/retries.md, reference/workflows.md).
         may_warn = (is_repeated and NOTHING in codes) or may_lack_inputs(seen, job, run)
         is_right = run.reason in reasons or (reasons and may_warn and run.reason == "warning")
         seen.require(is_right, "a success matches its exit code", run)
@@ -136,7 +136,7 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
     for upstream in seen.launches[job.after]:
         steps = [it for it in _steps_after(seen, job, upstream) if not it.first.rerun_of]
         subject = f"{job.name} after {upstream}"
-        # A loss is a failure until the real result replaces it (reference/workflow-details.md).
+        # A loss is a failure until the real result replaces it (reference/workflows.md).
         if not upstream.has_loss or job.after_on == "success":
             seen.require(len(steps) <= 1, "a dependent starts at most once", subject)
         if upstream.has_loss:
@@ -154,7 +154,7 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
             seen.require(not has_run, f"no dependent after {upstream.result}", subject)
         elif upstream.previous is None or upstream.previous.result not in starting:
             seen.require(
-                # An outdated run starts no further steps (reference/workflow-details.md).
+                # An outdated run starts no further steps (reference/workflows.md).
                 steps or _was_superseded(seen, upstream),
                 f"a dependent follows {upstream.result}",
                 subject,
@@ -175,7 +175,7 @@ def _check_after_end(seen: Evidence, job: BatchJob) -> None:
         if launch.processes and not before.has_loss:
             began = launch.processes[0].began
             was_resumed = history.was_paused(job.name, before.ended, began)
-            # A resume ends the delay (reference/schedule-details.md).
+            # A resume ends the delay (reference/schedules.md).
             due = before.ended + (0 if was_resumed else delay)
             seen.require(began >= due - SKEW_SECONDS, "@after-end is not early", launch)
             seen.count("@after-end groups", job.is_group)
@@ -244,7 +244,7 @@ def _was_superseded(seen: Evidence, launch: Launch) -> bool:
 
 
 def _is_done(launch: Launch, time: float) -> bool:
-    # A group does not wait for the script of a lost run (reference/workflow-details.md).
+    # A group does not wait for the script of a lost run (reference/workflows.md).
     lost = {it.id for it in launch.runs if it.was_lost}
     ends = (it.ended for it in launch.processes if it.run_id not in lost)
     has_ended = max(ends, default=launch.first.created - SKEW_SECONDS) <= time

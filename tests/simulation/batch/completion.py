@@ -21,7 +21,7 @@ def has_succeeded(seen: Evidence, name: str, day: date, time: float) -> bool | N
         return False
     is_done, last_scheduled = False, float("-inf")
     for launch in launches:
-        # These skips do not count for the date (reference/waiting-details.md).
+        # These skips do not count for the date (reference/workflows.md).
         is_unneeded = all(
             it.state == "skipped" and it.reason in ("overlap", "replaced", "queue_full", "calendar")
             for it in launch.runs

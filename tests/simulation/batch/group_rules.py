@@ -22,13 +22,13 @@ def check_group(seen: Evidence, launch: Launch) -> None:
         it.began < launch.ended and launch.first.created < it.ended
         for it in pauses_of(seen, launch)
     )
-    # Held runs get the new version (reference/workflow-details.md).
+    # Held runs get the new version (reference/workflows.md).
     seen.require(len(revisions) == 1 or was_held, "a group keeps its version", launch)
     seen.count("groups of an edited job", revisions != {0})
     pace = launch.job.paces[min(revisions)]
     _check_pace(seen, launch, pace)
     seen.count("groups with a lost run", launch.has_loss)
-    # A rollout stays stopped after a lost run succeeds (reference/workflow-details.md).
+    # A rollout stays stopped after a lost run succeeds (reference/workflows.md).
     if not launch.has_loss:
         _check_stop(seen, launch, pace)
     _check_changed_nodes(seen, launch)
@@ -70,7 +70,7 @@ def _check_pace(seen: Evidence, launch: Launch, pace: Pace) -> None:
     batch = max(1, share(pace.batch, len(launch.members)))
     pause = max(0, pace.pause_seconds - SKEW_SECONDS)
     started = [seen.processes[it] for it in dict.fromkeys(it.run_id for it in launch.processes)]
-    # A lost run frees its place (reference/workflow-details.md).
+    # A lost run frees its place (reference/workflows.md).
     started = [it for it in started if not seen.history.runs[it[0].run_id].was_lost]
     for number, attempts in enumerate(started):
         began, earlier = attempts[0].began, [it[-1] for it in started[:number]]
@@ -85,7 +85,7 @@ def _check_pace(seen: Evidence, launch: Launch, pace: Pace) -> None:
             is_allowed = passed >= pace.first or passed + active < pace.first
             seen.require(is_allowed, "canaries do work first", launch)
             seen.count("canaries without work", earlier[0].exit_code == NOTHING)
-    # Each node waits for its own file (reference/waiting-details.md).
+    # Each node waits for its own file (reference/workflows.md).
     if batch == 1 and not (launch.job.nodes and launch.job.awaited_file):
         order = [seen.history.runs[it[0].run_id].slot for it in started]
         expected = [it for it in _slots(seen, launch) if it in order]
@@ -95,7 +95,7 @@ def _check_pace(seen: Evidence, launch: Launch, pace: Pace) -> None:
 def _check_stop(seen: Evidence, launch: Launch, pace: Pace) -> None:
     failures = sorted(it.ended for it in launch.members.values() if launch.is_failure(it))
     limit = NEVER if launch.job.max_failures is None else launch.tolerated_failures
-    # A user can rerun one run of a stopped rollout (workflows/rollouts.md).
+    # A user can rerun one run of a stopped rollout (workflows/fan-out.md).
     if len(failures) > limit and len(launch.runs) > 1:
         has_stopped = seen.is_prompt(failures[limit], launch.processes[-1].began, 0.5)
         seen.require(has_stopped, "too many failures stop a rollout", launch)

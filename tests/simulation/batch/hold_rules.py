@@ -48,7 +48,7 @@ def _check_hold(seen: Evidence, launch: Launch, kind: str, hold: Hold) -> None:
             )
     times = (launch.first.created, launch.first.nominal_time)
     is_inside = all(hold.confirmed + SKEW_SECONDS < it < hold.lifted - SKEW_SECONDS for it in times)
-    # An `@after-end` run is postponed instead (reference/schedule-details.md).
+    # An `@after-end` run is postponed instead (reference/schedules.md).
     if launch.is_scheduled and is_inside and not launch.job.after_end_seconds:
         seen.require(not launch.processes, f"a time in a {kind} is skipped", launch)
 

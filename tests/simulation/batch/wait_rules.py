@@ -64,7 +64,7 @@ def _check_start(seen: Evidence, launch: Launch, run: BatchRun, deadline: float)
         if run.wait_end == "expired":
             is_due = job.wait_expired == "run" and process.began >= deadline - SKEW_SECONDS
             seen.require(is_due, "expiry with run", run)
-        # A released run is not checked (reference/waiting-details.md).
+        # A released run is not checked (reference/workflows.md).
         elif not any(it.sent < process.began for it in releases):
             _check_not_early(seen, job, run, process)
 
@@ -127,7 +127,7 @@ def _awaited_date(seen: Evidence, job: BatchJob, run: BatchRun) -> date | None:
     if job.awaited_job == job.name:
         known = (it.first for it in seen.launches[job.name] if it.first.created <= run.created)
         is_first = all(it.business_date >= run.business_date for it in known)
-        # The first date starts without a previous one (reference/waiting-details.md).
+        # The first date starts without a previous one (reference/workflows.md).
         return None if is_first else run.business_date - timedelta(days=1)
     if job.awaited_job and job.awaits_previous:
         return shift(run.business_date, -1, seen.history.holidays_at(run.created))

@@ -92,7 +92,7 @@ def _omitted(before: list[Branch]) -> Branch:
 def _branch(own: list[Launch], before: list[Branch]) -> Branch:
     if not own:
         return Branch("unknown")
-    # Steps after a skipped one wait for its retry (reference/workflow-details.md).
+    # Steps after a skipped one wait for its retry (reference/workflows.md).
     results = {"success": "work", "failure": "failure", "skipped": "unknown"}
     has_gate = any(it.exit_code == NOTHING for it in own[-1].processes)
     result = results.get(own[-1].result, "gate" if has_gate else "empty")

@@ -53,7 +53,7 @@ def _may_wait(scenario, run: Run) -> bool:
     spec = account.definition_of(run)
     has_failed = any(it.state is not RunState.LOST for it in run.attempts)
     is_retried = has_failed or run.detail.startswith("no further attempt")
-    # A wait for a retry, a lock or jitter counts as an overlap (reference/run-details.md).
+    # A wait for a retry, a lock or jitter counts as an overlap (reference/runs.md).
     waits = spec.locks or spec.jitter_seconds or is_retried or run.was_held
     return bool(waits) or not is_tick(run) or (was_lost(account, run) and bool(run.reconnected))
 

@@ -120,7 +120,7 @@ def every_tick_has_one_row(scenario) -> Found:
             # Times beyond the retention limit get no record (reference/guarantees.md).
             had |= any(gap.job_id == timing.job_id and gap.due <= tick < gap.first for gap in gaps)
             # It passed before the step back, and needs a row only if it was due then, which
-            # the timing of that moment checks (reference/schedule-details.md).
+            # the timing of that moment checks (reference/schedules.md).
             had |= tick in skipped_again
             # Only a clock that was ahead reached it. It is judged when it really comes.
             had |= any(it.at < tick for it in _later_set_backs(scenario, timing))
@@ -271,7 +271,7 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0912 - 
             return "it was not late"
         case Reason.LATE | Reason.NO_QUORUM if _catches_all(spec.misfire) and in_window:
             return "it was to be caught up"
-        # A run behind one without a node gets that node's reason (reference/run-details.md).
+        # A run behind one without a node gets that node's reason (reference/runs.md).
         case Reason.NODE_DOWN if row.is_deferred:
             return ""
         # A drained node, or one with a wrong clock, gets no runs (reference/guarantees.md).
@@ -532,12 +532,12 @@ def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
     if run.reason is Reason.CLUSTER_DELAY:
         return "" if _was_running_near(scenario, run) else "skipped while no script ran"
     if run.state is RunState.SKIPPED:
-        # The job's settings cause these (reference/run-details.md).
+        # The job's settings cause these (reference/runs.md).
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
         # A run that waits too long for a full node is missed (jobs/concurrency.md).
         full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
-        # So is one without a node (reference/run-details.md) or allowed time (jobs/pausing.md).
+        # So is one without a node (reference/runs.md) or allowed time (jobs/pausing.md).
         by_rule = _has_no_node(scenario, run) or _was_stopped_by_calendar(scenario, run)
         return "" if by_rule or full else "missed"
     if run.state is RunState.LOST:

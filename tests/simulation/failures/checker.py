@@ -1,6 +1,6 @@
 """Derives the owed work from requests and scripts, and compares it with the failure list.
 
-It follows docs/jobs/failures.md and uses no code of the product. The steps say when the cluster learned of
+It follows docs/reference/problems.md and uses no code of the product. The steps say when the cluster learned of
 each result. Unlike the product, it keeps each failed run, and groups them only for the comparison.
 """
 

@@ -1,4 +1,4 @@
-"""Derives what each run had to do, and the rules of docs/jobs/failures.md that compare such work."""
+"""Derives what each run had to do, and the rules of docs/reference/problems.md that compare such work."""
 
 from dataclasses import dataclass
 from datetime import date

@@ -194,7 +194,7 @@ class _Checker:
                 return f"{run.job} has not succeeded with its values on {target or 'any node'}"
         for execution in executions:
             has_succeeded = any(each in succeeded for each in self._of_run[execution.run_id])
-            # A rerun replaces the run that it repeats (reference/run-details.md).
+            # A rerun replaces the run that it repeats (reference/runs.md).
             if not has_succeeded and not self._is_superseded(execution, at):
                 return f"{execution} has not succeeded"
         return ""
@@ -360,7 +360,7 @@ class _Checker:
             return True
         if run.ended is None:
             return False
-        # Not every dropped run has its own alert (reference/notification-details.md).
+        # Not every dropped run has its own alert (reference/alerts.md).
         if run.reason in _PAUSES:
             # One alert covers the steps that pauses skip, until the job recovers.
             recoveries = (it for it in about_job if it.kind == "recovery" and it.raised < run.ended)

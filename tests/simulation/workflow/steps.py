@@ -62,7 +62,7 @@ class RequiredSteps:
             for name, groups in met.items():
                 for sources in _starting_sets(job, self._jobs[name], groups):
                     self._require(job, partial(_has_followed, sources))
-        # A join needs all of its upstream jobs (reference/workflow-details.md).
+        # A join needs all of its upstream jobs (reference/workflows.md).
         elif job.name not in self._interrupted and all(
             groups and groups == self._groups[name] for name, groups in met.items()
         ):

@@ -47,7 +47,7 @@ STATES = {
     "GET /help": ["/help"],
     "GET /docs/": ["/docs/"],
     "GET /docs/search": ["/docs/search?q=time+zone", "/docs/search?q=zzzz"],
-    "GET /docs/{path}": ["/docs/start/quick-start", "/docs/reference/job-fields", "/docs/cron"],
+    "GET /docs/{path}": ["/docs/start/first-job", "/docs/reference/job-fields", "/docs/cron"],
     "GET /jobs": [
         "/jobs",
         "/jobs | press Kill: by hand",

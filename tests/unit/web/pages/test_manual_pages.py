@@ -83,7 +83,7 @@ async def test_every_link_from_the_product_leads_to_its_section(page_client):
         for path in PRODUCT
         for link in re.findall(r"(?<![\w.])/docs/[\w/-]*(?:#[\w-]+)?", path.read_text())
     }
-    assert {"/docs/jobs/scripts", "/docs/secure/tls#replacing-the-ca"} <= named
+    assert {"/docs/start/scripts", "/docs/secure/tls#replacing-the-ca"} <= named
     checks = check_names()
     assert {"quorum", "grants", "job users", "versions"} <= checks
     links = {*named, *map(reason_link, Reason), *map(check_link, checks)}
@@ -103,19 +103,19 @@ async def test_the_manual_needs_no_sign_in_and_no_leader(tmp_path):
     backend = await Backend.open(tmp_path, replica=Cut("n1"))
     backend.replica.state_of_things = NO_LEADER
     async with open_pages(backend) as page_client:
-        page = await page_client.text("/docs/jobs/scripts")
+        page = await page_client.text("/docs/start/scripts")
         found = await page_client.text("/docs/search?q=shebang")
     await backend.close()
     assert "Writing scripts</h1>" in page
-    assert '<a href="/docs/jobs/scripts" aria-current="page">' in page
-    assert "/docs/jobs/scripts" in article(found)
+    assert '<a href="/docs/start/scripts" aria-current="page">' in page
+    assert "/docs/start/scripts" in article(found)
 
 
 async def test_links_stay_below_the_public_path(backend):
     url = "https://cron.example/tools/cron"
     await backend.replica.propose(SetPublicUrl(at=datetime.now(UTC), by="node:n1", url=url))
     async with open_pages(backend) as page_client:
-        path = "/tools/cron/docs/start/web-ui"
+        path = "/tools/cron/docs/jobs/web-ui"
         page = await (await page_client.get(path, headers={"Host": "localhost"})).text()
     links = {URL(path).join(URL(it)).path for it in links_in(page)}
     assert "/tools/cron/docs/screenshots/jobs.png" in links
@@ -127,7 +127,7 @@ async def test_links_stay_below_the_public_path(backend):
     [
         ("/docs", "/docs/"),
         ("/docs/README.md", "/docs/"),
-        ("/docs/scheduling.md", "/docs/jobs/schedules"),
+        ("/docs/scheduling.md", "/docs/start/schedules"),
         ("/docs/moving", "/docs/automate/import"),
         ("/docs/jobs/logs.md", "/docs/jobs/logs"),
     ],
@@ -145,7 +145,7 @@ async def test_only_the_manual_is_served(page_client, name):
 
 async def test_an_unknown_page_suggests_sections(page_client):
     page = await page_client.text("/docs/time-zones", status=404)
-    assert "/docs/jobs/schedules#time-zones" in links_in(article(page))[:3]
+    assert "/docs/start/schedules#time-zones" in links_in(article(page))[:3]
 
 
 @pytest.mark.parametrize(
@@ -173,8 +173,8 @@ def test_words_that_a_section_does_not_use_find_it_first():
         "how long is history kept": "/docs/jobs/logs#retention",
         "maintenance window": "/docs/jobs/calendars",
         "snooze": "/docs/jobs/pausing#muting",
-        "alert after N failures": "/docs/jobs/messages#getting-fewer-messages",
-        "reminders": "/docs/jobs/messages#changes",
+        "alert after N failures": "/docs/reference/alerts#getting-fewer-messages",
+        "reminders": "/docs/reference/alerts#updates-and-reminders",
     }
     assert {it: index.search(it, 1)[0].link for it in expected} == expected
 
@@ -194,15 +194,15 @@ async def test_every_search_result_leads_to_its_section(page_client):
 
 async def test_the_command_palette_finds_headings(page_client):
     await page_client.sign_in("viewer")
-    assert "/docs/jobs/schedules#time-zones" in links_in(await page_client.text("/find?q=time+zo"))
+    assert "/docs/start/schedules#time-zones" in links_in(await page_client.text("/find?q=time+zo"))
 
 
 async def test_an_error_links_to_its_page(page_client):
     await page_client.sign_in("viewer")
     response = await page_client.get("/settings/tokens")
     assert response.status == 403
-    assert response.headers["Link"] == '</docs/secure/roles>; rel="help"'
-    assert "/docs/secure/roles" in links_in(await response.text())
+    assert response.headers["Link"] == '</docs/secure/users#roles>; rel="help"'
+    assert "/docs/secure/users#roles" in links_in(await response.text())
 
 
 def test_markup_in_a_page_stays_text_and_rows_have_anchors():

@@ -46,7 +46,7 @@ FIXED_BEFORE_0_4 = {
 _ADDRESSES = ("http", "raft", "advertise_http", "advertise_raft")
 _NEED_RUNTIME = ("container_volume", "container_network")
 _CERTIFICATE = ("tls_auto", "tls_cert", "tls_key", "tls_ca")
-_ROTATION = "See /docs/operate/ansible-maintenance#rotating-the-cluster-secret in the manual."
+_ROTATION = "See /docs/operate/ansible#rotating-the-cluster-secret in the manual."
 
 
 class Plan:

@@ -253,7 +253,7 @@ def _identity_problems(everyone: list[Host]) -> list[str]:
         problems.append(
             f"The hosts belong to different clusters ({listed}), which cannot be merged. Correct "
             "the inventory. After a restore, the hosts of the old cluster join with `croncord join "
-            "--replace-data`; see /docs/operate/backup in the manual. To give up a host's cluster, "
+            "--replace-data`; see /docs/start/back-up in the manual. To give up a host's cluster, "
             "export its jobs, and run remove.yml with --limit for that host, which moves its data "
             "aside."
         )
