@@ -51,7 +51,7 @@ class RunContext(View, frozen=True, kw_only=True):
     """The first retained failure after the last success. Null if the last success is unknown."""
     next_success: RelatedRun | None = None
     is_failure_open: bool = False
-    """Whether the run's work is still owed, whatever has succeeded since."""
+    """Whether the run's work has yet to succeed, whatever else has succeeded since."""
     changes: DefinitionChanges | None = None
     image: ImageChange | None = None
     """Null unless both this run and the last success recorded an image digest."""

@@ -71,6 +71,9 @@ async def _shoot(browser: Browser, link: str) -> None:
         await page.goto(path)
         await _save(page, name)
 
+    for name in ("problems", "nodes"):
+        await page.goto(f"/{name}")
+        await _save(page, name, height=520)
     await page.goto("/workflows/daily-sales")
     await _save(page, "workflow", height=1150)
     await page.goto("/jobs/extract-stock")
