@@ -81,9 +81,9 @@ expect_run slow timed_out '' 'exec sleep 600' --timeout 1s
 
 # The manual comes from the installed wheel, so the source can go.
 rm -r source
-for page in jobs/scripts 'search?q=shebang'; do
+for page in start/scripts 'search?q=shebang'; do
   found=$(curl --fail --silent --show-error --noproxy '*' "$CRONCORD_URL/docs/$page")
-  [[ $found == *'Writing scripts'* ]] || fail "/docs/$page does not have the manual"
+  [[ $found == *'Write scripts'* ]] || fail "/docs/$page does not have the manual"
 done
 
 kill -TERM "$node"

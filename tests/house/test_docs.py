@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from croncord.text.manual import anchor_of
-from croncord.web.manual.sources import Source, Sources
+from croncord.web.manual.sources import INDEX, Source, Sources
 from tests import ROOT
 from tests.house.test_replicated_state import LINE
 from tests.support.command_lines import commands_in, is_refused
-from tests.support.manual import blocks
+from tests.support.manual import blocks, code_in
 from tests.support.releases import releases
 
 DOCS = ROOT / "docs"
@@ -37,9 +37,8 @@ ROWS = [
 def shown_commands(page):
     """Return the words of each `croncord …` in a page's code."""
     text = page.read_text().replace("\\\n", " ")
-    blocks = re.findall(r"^ *```\w*\n(.*?)^ *```$", text, re.DOTALL | re.MULTILINE)
     prose = re.sub(r"^ *```.*?^ *```$", "", text, flags=re.DOTALL | re.MULTILINE)
-    lines = [line for block in blocks for line in block.splitlines()]
+    lines = [line for block in code_in(text) for line in block.splitlines()]
     lines += [" ".join(code.split()) for code in re.findall(r"`([^`]+)`", prose)]
     return [words for line in lines for words in commands_in(line)]
 
@@ -84,7 +83,7 @@ def test_every_page_of_every_release_has_a_successor():
     moved = tomllib.loads((DOCS / "redirects.toml").read_text())
     folders = [release.source / "docs" for release in releases()]
     old = {str(page.relative_to(folder)) for folder in folders for page in folder.rglob("*.md")}
-    assert {"operations.md", "start/upgrade.md"} <= old
+    assert {"operations.md", "operate/upgrades.md"} <= old
     served = [name for name in old if not name.startswith("internals/")]
     assert [name for name in served if not (DOCS / moved.get(name, name)).is_file()] == []
 
@@ -99,10 +98,20 @@ def test_the_navigation_leads_to_every_page():
 @pytest.mark.parametrize("page", GUIDES, ids=name_of)
 def test_a_guide_is_short_begins_with_an_example_and_has_no_history(page):
     text = page.read_text()
-    assert len(text.split()) <= 1300
+    assert len(text.split()) <= 1100
     assert len(re.split(r"```|!\[", text)[0].split()) <= 110
-    if page.name != "upgrades.md":
-        assert re.findall(r"feature level|\btest_\w+|<a id", text) == []
+    assert re.findall(r"feature level|\btest_\w+|<a id", text) == []
+
+
+def test_the_manual_begins_with_ten_short_tasks_that_lead_to_each_other():
+    sources = Sources(ROOT)
+    tasks = [it.name for it in sources.navigation[:10]]
+    assert sorted(tasks) == sorted(it for it in sources.pages if it.startswith("start/"))
+    pages = [sources.pages[it] for it in tasks]
+    assert sum(len(it.text.split()) for it in pages) <= 5500
+    assert [it.path for it in pages if "```text" not in it.text] == [], "show the output"
+    following = [sources.linked(it, LINK.findall(it.text)[-1][1]) for it in pages]
+    assert following == [*tasks[1:], INDEX]
 
 
 @pytest.mark.parametrize("page", DESIGNS, ids=name_of)

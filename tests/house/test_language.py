@@ -141,8 +141,6 @@ def test_phrases_are_found_in_prose_and_not_in_code(text, count):
         *("high availability", "concurrency"),
     ],
 )
-def test_the_readme_links_each_common_term_to_a_page_with_that_title(term):
-    links = re.findall(r"\[([^\]]+)\]\((docs/[\w/-]+\.md)\)", (ROOT / "README.md").read_text())
-    pages = {ROOT / target for label, target in links if term.lower() in label.lower()}
-    titles = [re.search(r"^# (.+)", page.read_text(), re.MULTILINE)[1] for page in pages]
+def test_the_index_has_a_title_with_each_common_term(term):
+    titles = re.findall(r"^- \[(.+?)\]", (ROOT / "docs/README.md").read_text(), re.MULTILINE)
     assert any(term.lower() in title.lower() for title in titles)

@@ -21,9 +21,9 @@ pytestmark = [
 ]
 READ_MANUAL = """
 import ssl, sys, urllib.request
-for page in ("jobs/scripts", "search?q=shebang"):
+for page in ("start/scripts", "search?q=shebang"):
     with urllib.request.urlopen(f"{sys.argv[1]}/docs/{page}", context=ssl._create_unverified_context()) as it:
-        print("served" if b"Writing scripts" in it.read() else "wrong", page)
+        print("served" if b"Write scripts" in it.read() else "wrong", page)
 """
 
 
@@ -46,7 +46,7 @@ def test_package_installs_on_bare_debian_and_runs_the_first_job_of_the_readme(pa
     assert f"hello from {HOST_NAME}" in lines
     assert re.search(r"hello .*succeeded", output), output
     assert "owner: croncord" in lines
-    assert "# Writing scripts" in lines
+    assert "# Write scripts" in lines
     assert {"served jobs/scripts", "served search?q=shebang"} <= set(lines)
     version = package.name.split("_")[1].removesuffix("+deb12").replace("~", ".")
     assert f"croncord {version}" in lines

@@ -81,7 +81,7 @@ def by_pip(control, members):
 
 
 def by_package(control, members):
-    command = f"{blocks('operate/install.md', 'Debian')[0]} --no-install-recommends"
+    command = f"{blocks('start/install.md', 'Install the package')[0]} --no-install-recommends"
     for shell in members:
         shell.install(command, builds.old_package())
     set_up_by_hand(members)
@@ -146,7 +146,7 @@ def test_a_single_member_keeps_its_feature_level_during_a_held_upgrade(lab, tmp_
     member, control = Shell(lab, lab.hosts[0]), ControlNode(lab, tmp_path)
     by_package(control, [member])
     control.list_hosts([member])
-    upgrade = blocks("operate/ansible-maintenance.md", "Upgrade")[0]
+    upgrade = blocks("operate/ansible.md", "Upgrade")[0]
     control.play(f"{upgrade} -e croncord_hold_level=true")
     level = member.json("cluster status")["level"]
     assert level["newest"] > level["agreed"] == 4
@@ -157,7 +157,7 @@ def test_hosts_of_two_clusters_are_refused_before_any_change(lab, tmp_path):
     lab.up(2)
     shells = [Shell(lab, host) for host in lab.hosts]
     for shell in shells:
-        shell.install(blocks("operate/install.md", "Debian")[0])
+        shell.install(blocks("start/install.md", "Install the package")[0])
         shell("croncord cluster init")
     control = ControlNode(lab, tmp_path)
     control.list_hosts(shells)

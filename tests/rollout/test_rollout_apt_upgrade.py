@@ -105,22 +105,23 @@ class Cluster:
                 host(f"echo '{note}' >>/usr/local/bin/record")
             host.put("/usr/local/bin/note", NOTE)
             host("chmod 755 /usr/local/bin/note; install -m 666 /dev/null /var/lib/starts")
-            host.install(blocks("operate/install.md", "Debian")[0], old)
+            host.install(blocks("start/install.md", "Install the package")[0], old)
             host.put("croncord_new.deb", new.read_bytes())
 
         in_parallel(install, self.hosts)
         for host in self.adopting:  # distinct names, because the hosts adopt at the same time
             self.entries += recorded.of_each_kind([host], host.name)
-        init, tokens = blocks("operate/cluster.md", "Set up a cluster")[:2]
+        (init,) = blocks("start/install.md", "Start the first node")
+        tokens = blocks("start/add-nodes.md", "Join the hosts")[1]
         self.first(init)
         for host in self.hosts[1:]:
             host(self.first(tokens.splitlines()[0]).stdout)
         for host in self.adopting:
-            host(blocks("start/discover.md", "Running the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
             self.wait_until_ready(host)
 
     def adopt(self):
-        adopt = blocks("start/discover.md", "Adopting entries")[0].splitlines()[1]
+        adopt = blocks("start/move-from-cron.md", "Adopt them")[0].splitlines()[1]
 
         def adopt_on(host):
             host(f"echo '@yearly root /bin/true {host.name}' >/etc/cron.d/canary")
@@ -158,7 +159,7 @@ class Cluster:
         is_last = len(upgraded) == len(others)
         if is_last:
             host(SLOW_START)
-        command = blocks("operate/upgrades.md", "Upgrades")[0].splitlines()[1]
+        command = blocks("start/upgrade.md", "Upgrade")[0].splitlines()[1]
         with ThreadPoolExecutor() as pool:
             installing = pool.submit(host, command.replace("…", "new"))
             if is_last:

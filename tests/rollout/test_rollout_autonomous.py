@@ -29,7 +29,7 @@ class Twins:
         self.host, self.admin = host, admin
         self._checked = set()
         self.adopted = [in_cron_d(host, "line"), as_timer(host, "timer")]
-        adopt = blocks("start/discover.md", "Adopting entries")[0].splitlines()[1]
+        adopt = blocks("start/move-from-cron.md", "Adopt them")[0].splitlines()[1]
         admin(f"{adopt.replace('web1', host.name)} --yes")
         listed = admin.json(f"discover list --node {host.name}")["items"]
         self.jobs = {it["command"]: it["job"] for it in listed}
@@ -134,9 +134,10 @@ def cluster(lab):
         if host in with_entries:
             recorded.prepare(host)
             host(f"echo '{PRINT_TIME}' >>/usr/local/bin/record")
-        host.install(blocks("operate/install.md", "Debian")[0])
+        host.install(blocks("start/install.md", "Install the package")[0])
 
-    init, tokens = blocks("operate/cluster.md", "Set up a cluster")[:2]
+    (init,) = blocks("start/install.md", "Start the first node")
+    tokens = blocks("start/add-nodes.md", "Join the hosts")[1]
     for_member, for_worker = tokens.splitlines()
     with ThreadPoolExecutor() as pool:
         list(pool.map(install, cluster.hosts))
@@ -144,7 +145,7 @@ def cluster(lab):
         for host in cluster.hosts[1:]:
             host(first(for_worker if host is cluster.worker else for_member).stdout)
         for host in with_entries:
-            host(blocks("start/discover.md", "Running the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
         cluster.wait_until_up()
         cluster.twins = list(pool.map(lambda it: Twins(it, first), with_entries))
     cluster.wait_for_next_runs()
@@ -202,9 +203,9 @@ def test_local_release_while_cut_off_outlasts_a_reboot(cluster):
     cluster.cut_off()
     with ThreadPoolExecutor() as pool:
         removal = pool.submit(cluster.member, "apt-get remove --yes croncord")
-        cluster.worker(f"{blocks('start/discover.md', 'Releasing an entry')[1].strip()} --yes")
+        cluster.worker(f"{blocks('start/move-from-cron.md', 'Undo the move')[1].strip()} --yes")
         removal.result()
-    cluster.member.install(blocks("operate/install.md", "Debian")[0])
+    cluster.member.install(blocks("start/install.md", "Install the package")[0])
     cluster.member("systemctl enable croncord")
     wait_for(lambda: 10 <= now().second <= 25, 61, "a moment between two runs")
     cluster.power("kill", cluster.member, cluster.worker)

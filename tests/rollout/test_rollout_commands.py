@@ -26,8 +26,9 @@ def run_on_worker(member):
 def test_three_members_and_a_worker_take_one_command_each(shells):
     first, second, third, worker = shells[:4]
     for shell in shells[:4]:
-        shell.install(blocks("operate/install.md", "Debian")[0])
-    init, tokens, _example = blocks("operate/cluster.md", "Set up a cluster")
+        shell.install(blocks("start/install.md", "Install the package")[0])
+    (init,) = blocks("start/install.md", "Start the first node")
+    tokens = blocks("start/add-nodes.md", "Join the hosts")[1]
     for_member, for_worker = tokens.splitlines()
     assert f"https://{first.address}:8470/setup?token=" in first.twice(init).stdout
     worker.twice(first(for_worker).stdout.strip() + " --label rack=a")
@@ -45,13 +46,13 @@ def test_three_members_and_a_worker_take_one_command_each(shells):
 
 def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
     old, worker, new = shells[:3], shells[3], shells[4:]
-    old[1](blocks("operate/backup.md", "Create a backup")[0])
-    old[1](blocks("operate/backup.md", "Back up the cluster secret separately")[0])
+    old[1](blocks("start/back-up.md", "Create a backup")[0])
+    old[1](blocks("start/back-up.md", "Back up the cluster secret separately")[0])
     old_run = old[1].json("run list")[0]["id"]
     files = {name: old[1].get(name) for name in ("croncord.backup", "cluster.secret")}
     ca = old[1].get("/var/lib/croncord/cluster-ca.pem")
 
-    install, check, restore = blocks("operate/backup.md", "Restore on a new host")
+    install, check, restore = blocks("start/back-up.md", "Restore on a new host")
     first = new[0]
     first.install(install)
     for name, content in files.items():
@@ -69,7 +70,7 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
     worker.twice(first(of_worker).stdout)
     worker("test -d /var/lib/croncord/job-home/.ssh")
 
-    first(blocks("operate/backup.md", "Check the result")[0])
+    first(blocks("start/back-up.md", "Check the result")[0])
     assert first.node_states() == dict.fromkeys(("node1", "node2", "node3", "node4"), "up")
     assert "7 characters on node4" in new[2](f"croncord run logs {old_run}").stdout
     run_on_worker(new[1])
@@ -80,8 +81,8 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
 def test_a_host_that_ran_alone_joins_only_when_its_jobs_may_be_given_up(shells):
     alone, member = shells[0], shells[4]
     alone("apt-get purge --yes croncord")
-    alone.install(blocks("operate/install.md", "Debian")[0])
-    alone(blocks("operate/install.md", "Debian")[1])
+    alone.install(blocks("start/install.md", "Install the package")[0])
+    alone(blocks("reference/installation.md", "A single node on loopback")[0])
     alone("echo true | croncord job create mine --script -")
     join = member("croncord cluster join-token --role observer --name alone").stdout.strip()
     assert "it has jobs" in alone(join, status=6).stderr

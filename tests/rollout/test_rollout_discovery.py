@@ -156,7 +156,7 @@ class Cluster:
 
 def install(host):
     recorded.prepare(host)
-    host.install(blocks("operate/install.md", "Debian")[0])
+    host.install(blocks("start/install.md", "Install the package")[0])
 
 
 @pytest.fixture(scope="module")
@@ -166,7 +166,8 @@ def packaged(lab):
     with ThreadPoolExecutor() as pool:
         list(pool.map(install, cluster.hosts))
     first = cluster.members[0]
-    init, tokens = blocks("operate/cluster.md", "Set up a cluster")[:2]
+    (init,) = blocks("start/install.md", "Start the first node")
+    tokens = blocks("start/add-nodes.md", "Join the hosts")[1]
     for_member, for_worker = tokens.splitlines()
     first(init)
     for host in cluster.hosts[1:]:

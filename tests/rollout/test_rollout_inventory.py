@@ -30,7 +30,7 @@ PROCESS = "/proc/$(systemctl show croncord --value -p MainPID)"
 @pytest.fixture(scope="module")
 def node(lab):
     shell = Shell(lab, lab.hosts[0])
-    shell.install(blocks("operate/install.md", "Debian")[0])
+    shell.install(blocks("start/install.md", "Install the package")[0])
     shell.put("own", OWN_SETTINGS.encode())
     shell("""
         croncord cluster init; croncord job create who --command id

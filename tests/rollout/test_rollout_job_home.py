@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 HOSTS = 1
 DATA = "/var/lib/croncord"
-INSTALL = blocks("operate/install.md", "Debian")[0]
+INSTALL = blocks("start/install.md", "Install the package")[0]
 SCRIPTS = {
     "write": """
         mkdir -p out .ssh; echo 1 >out/a; echo password >.pgpass
@@ -80,8 +80,8 @@ def test_removing_and_installing_again_keeps_them(host):
 
 
 def test_a_restore_leaves_them_in_place(host):
-    host(blocks("operate/backup.md", "Create a backup")[0])
-    for step in blocks("operate/backup.md", "Restore on an existing member"):
+    host(blocks("start/back-up.md", "Create a backup")[0])
+    for step in blocks("start/back-up.md", "Restore on an existing member"):
         host(step)
     check_files(host)
 

@@ -23,8 +23,8 @@ def host(lab):
     for user in ("root", "ada"):
         shell(f"echo '* * * * * {RECORD}{user}' | crontab -u {user} -")
     shell(f"echo '* * * * * daemon {RECORD}daemon' >/etc/cron.d/report")
-    shell.install(blocks("operate/install.md", "Debian")[0])
-    shell(blocks("operate/cluster.md", "Set up a cluster")[0])
+    shell.install(blocks("start/install.md", "Install the package")[0])
+    shell(blocks("start/install.md", "Start the first node")[0])
     return shell
 
 
@@ -38,7 +38,7 @@ def wait_until_run_by(host, scheduler):
 
 
 def test_cron_keeps_running_if_the_first_step_is_skipped(host):
-    for step in blocks("automate/import-cron.md", "Importing crontabs")[:2]:
+    for step in blocks("automate/import.md", "Importing crontabs")[:2]:
         done = host(step, status=1)
         assert "--run-as root" in done.stdout + done.stderr
     host("systemctl is-active cron")
@@ -47,7 +47,7 @@ def test_cron_keeps_running_if_the_first_step_is_skipped(host):
 
 def test_migrated_jobs_run_as_their_users_in_their_homes(host):
     host(blocks("automate/import.md", "Running jobs as other users")[0])
-    for step in blocks("automate/import-cron.md", "Importing crontabs")[:3]:
+    for step in blocks("automate/import.md", "Importing crontabs")[:3]:
         host(step)
     host("systemctl is-active cron", status=3)
     wait_until_run_by(host, host.name)

@@ -65,7 +65,7 @@ class Node:
         """The only minute in which the line `breaks` fails."""
 
     def adopt(self, admin):
-        adopt = blocks("start/discover.md", "Adopting entries")[0].splitlines()[1]
+        adopt = blocks("start/move-from-cron.md", "Adopt them")[0].splitlines()[1]
         admin(f"{adopt.replace('web1', self.name)} --yes")
         listed = admin.json(f"discover list --node {self.name}")["items"]
         jobs = {it["command"]: it["job"] for it in listed}
@@ -124,7 +124,7 @@ class Cluster:
             # With a mail program, an adopted line sends its output to the channels.
             host.put("/usr/sbin/sendmail", b"#!/bin/sh\ncat >>/tmp/mail-$(id -un)\n")
             host("chmod 755 /usr/sbin/sendmail")
-            host.install(blocks("operate/install.md", "Debian")[0])
+            host.install(blocks("start/install.md", "Install the package")[0])
 
         hosts, self.clean_hosts = self.clean_hosts[:count], self.clean_hosts[count:]
         each(install, hosts)
@@ -132,13 +132,14 @@ class Cluster:
 
     def set_up(self):
         first, *others = hosts = self.new_hosts(len(ROLES))
-        init, tokens = blocks("operate/cluster.md", "Set up a cluster")[:2]
+        (init,) = blocks("start/install.md", "Start the first node")
+        tokens = blocks("start/add-nodes.md", "Join the hosts")[1]
         token_for = dict(zip(("voter", "worker"), tokens.splitlines(), strict=True))
         first(init)
         for host in others:
             host(first(token_for[ROLES[host.name]]).stdout)
         for host in hosts:
-            host(blocks("start/discover.md", "Running the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
         self.nodes = each(Node, hosts)
         self.wait_for_former_nodes(first)
         channel = "croncord notification set-channel chat slack --default"
@@ -231,7 +232,7 @@ def test_all_members_lost_while_the_worker_runs_on(cluster):
     *members, worker = cluster.nodes
     restored, *others = members
     (host,) = cluster.new_hosts(1)
-    restored.host(blocks("operate/backup.md", "Back up the cluster secret separately")[0])
+    restored.host(blocks("start/back-up.md", "Back up the cluster secret separately")[0])
     copies = "<(tar -c cluster.secret -C /var/lib/croncord --exclude '.*' backups)"
     host.put("copies.tar", restored.host.get(copies))
     each(Node.die, members)
@@ -244,7 +245,7 @@ def test_all_members_lost_while_the_worker_runs_on(cluster):
     listen = f"--http {address}:8470 --raft {address}:8471"
     _, check, restore = (
         it.replace("croncord.backup", f"backups {listen}").replace("init", f"init {listen}")
-        for it in blocks("operate/backup.md", "Restore on a new host")
+        for it in blocks("start/back-up.md", "Restore on a new host")
     )
     host(f"tar -xf copies.tar\n{check}")
     restored.move_to(host)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 HOSTS = 2
 DATA = "/var/lib/croncord"
-CHECK, STOP, RESTORE = blocks("operate/backup.md", "Restore on an existing member")
+CHECK, STOP, RESTORE = blocks("start/back-up.md", "Restore on an existing member")
 INVOCATION = "systemctl show -p InvocationID croncord"
 
 
@@ -22,14 +22,14 @@ INVOCATION = "systemctl show -p InvocationID croncord"
 def members(lab):
     founder, joined = shells = [Shell(lab, host) for host in lab.hosts]
     for shell in shells:
-        shell.install(blocks("operate/install.md", "Debian")[0])
+        shell.install(blocks("start/install.md", "Install the package")[0])
         shell(f"mount -t tmpfs -o mode=700,uid=$(id -u croncord) data {DATA}")
         shell(f"chgrp croncord {DATA}")
     founder("croncord cluster init")
     joined(founder("croncord cluster join-token").stdout)
     joined("printf hunter2 | croncord secret set PASSWORD")
     joined("croncord job create report --command 'echo ${#PASSWORD}' --secret PASSWORD")
-    joined(blocks("operate/backup.md", "Create a backup")[0])
+    joined(blocks("start/back-up.md", "Create a backup")[0])
     joined("croncord job create later --command true")
     return shells
 
@@ -68,7 +68,7 @@ def test_a_member_that_had_joined_becomes_the_first_member(members):
 
 
 def test_the_manual_undoes_the_restore(members):
-    (undo,) = blocks("reference/backup-details.md", "Undo a restore")
+    (undo,) = blocks("reference/backups.md", "Undo a restore")
     for shell in members:
         shell(undo.replace("replaced-TIME", shell(f"cd {DATA}; echo replaced-*").stdout.strip()))
     for shell in members:

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 HOSTS = 2
 DATA = "/var/lib/croncord"
 DROP_INS = "/etc/systemd/system/croncord.service.d"
-INSTALL = blocks("operate/install.md", "Debian")[0]
+INSTALL = blocks("start/install.md", "Install the package")[0]
 STATE = f"""
     cat {DROP_INS}/*; cut -d: -f1 /etc/passwd
     find /etc/croncord {DATA} {DATA}/cluster.secret {DATA}/job-home -maxdepth 0 -printf '%p %u %g %m\\n'
@@ -185,11 +185,11 @@ def test_a_replaced_root_host_runs_as_root_and_stays_a_worker(lab, member):
 def test_a_restore_on_a_new_host_gets_the_name_and_the_user_of_the_member(lab, member):
     member("croncord service --run-as root")
     assert run(member, "who") == "root"
-    member(blocks("operate/backup.md", "Create a backup")[0])
-    member(blocks("operate/backup.md", "Back up the cluster secret separately")[0])
+    member(blocks("start/back-up.md", "Create a backup")[0])
+    member(blocks("start/back-up.md", "Back up the cluster secret separately")[0])
     reinstall(member)
     member("hostname spare")
-    _, check, restore = blocks("operate/backup.md", "Restore on a new host")
+    _, check, restore = blocks("start/back-up.md", "Restore on a new host")
     assert "as node1" in member(check).stdout
     printed = member(restore)
     assert "croncord cluster init --run-as root" in printed.stderr

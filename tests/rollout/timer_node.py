@@ -15,8 +15,8 @@ def shell(command, *settings, kind="oneshot"):
 
 class Node(Shell):
     def set_up(self, package=None):
-        self.install(blocks("operate/install.md", "Debian")[0], package)
-        self(blocks("operate/cluster.md", "Set up a cluster")[0])
+        self.install(blocks("start/install.md", "Install the package")[0], package)
+        self(blocks("start/install.md", "Start the first node")[0])
         self("croncord service --run-as root")
 
     def timers(self):

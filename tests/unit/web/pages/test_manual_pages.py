@@ -106,7 +106,7 @@ async def test_the_manual_needs_no_sign_in_and_no_leader(tmp_path):
         page = await page_client.text("/docs/start/scripts")
         found = await page_client.text("/docs/search?q=shebang")
     await backend.close()
-    assert "Writing scripts</h1>" in page
+    assert "Write scripts</h1>" in page
     assert '<a href="/docs/start/scripts" aria-current="page">' in page
     assert "/docs/start/scripts" in article(found)
 
@@ -128,6 +128,7 @@ async def test_links_stay_below_the_public_path(backend):
         ("/docs", "/docs/"),
         ("/docs/README.md", "/docs/"),
         ("/docs/scheduling.md", "/docs/start/schedules"),
+        ("/docs/operate/backup", "/docs/start/back-up"),
         ("/docs/moving", "/docs/automate/import"),
         ("/docs/jobs/logs.md", "/docs/jobs/logs"),
     ],
@@ -151,14 +152,14 @@ async def test_an_unknown_page_suggests_sections(page_client):
 @pytest.mark.parametrize(
     ("question", "page"),
     [
-        ("What replaces MAILTO?", "start/coming-from-cron"),
-        ("is .bashrc read", "jobs/scripts"),
-        ("How do I undo a delete?", "jobs/deleting"),
+        ("What replaces MAILTO?", "reference/adoption"),
+        ("is .bashrc read", "start/scripts"),
+        ("How do I undo a delete?", "jobs/editing"),
         ("read only user", "secure/users"),
         ("get previous script back", "jobs/editing"),
         ("forgot admin password", "secure/users"),
-        ("ssh tunnel", "operate/install"),
-        ("virtualen", "jobs/scripts"),
+        ("ssh tunnel", "start/install"),
+        ("virtualen", "start/scripts"),
         ("retrying", "jobs/retries"),
     ],
 )
@@ -174,7 +175,7 @@ def test_words_that_a_section_does_not_use_find_it_first():
         "maintenance window": "/docs/jobs/calendars",
         "snooze": "/docs/jobs/pausing#muting",
         "alert after N failures": "/docs/reference/alerts#getting-fewer-messages",
-        "reminders": "/docs/reference/alerts#updates-and-reminders",
+        "flapping": "/docs/reference/alerts#updates-and-reminders",
     }
     assert {it: index.search(it, 1)[0].link for it in expected} == expected
 
