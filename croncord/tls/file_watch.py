@@ -11,6 +11,7 @@ from croncord.errors import ConfigError
 log = logging.getLogger(__name__)
 
 POLL_SECONDS: Final = 5.0
+"""How often members and workers check their TLS files. New connections use the changed files."""
 SETTLE_SECONDS: Final = 1.0
 """Changed files must stay the same for this long, because a part of a CA bundle is valid too."""
 RETRY_SECONDS: Final = 60.0

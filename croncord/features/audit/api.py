@@ -108,5 +108,8 @@ def _row(cells: tuple[str, ...] | list[str]) -> bytes:
 
 
 def _cell(text: str) -> str:
-    """Escape text against spreadsheet formula injection and terminal control sequences."""
+    """Escape text against spreadsheet formula injection and terminal control sequences.
+
+    A formula gets a leading `'`, and control characters are written as escapes.
+    """
     return _BEFORE_FORMULA.sub(r"\1'", printable(text))

@@ -1,4 +1,7 @@
-"""Checks on which nodes a secret can be read."""
+"""Checks on which nodes a secret can be read.
+
+Each checked node creates, renews and revokes dynamic credentials once.
+"""
 
 import asyncio
 from collections import defaultdict

@@ -12,6 +12,7 @@ from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body
 
 ANSWER_SECONDS: Final = 10.0
+"""Timeout of each request to the provider."""
 ANSWER_BYTES_MAX: Final = 1024 * 1024
 T = TypeVar("T")
 

@@ -21,6 +21,7 @@ from croncord.service.auth.sessions import derive, read_signed, sign
 from croncord.service.auth.throttle import Throttle
 
 AUTH_REQUEST_SECONDS: Final = 600
+"""A sign-in must finish within this time."""
 NEXT_BYTES_MAX: Final = 2000
 """Browsers drop cookies over 4 KB, and encoding makes the path longer."""
 _PURPOSE: Final = "auth_request"

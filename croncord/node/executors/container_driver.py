@@ -301,7 +301,10 @@ class Driver:
         check_paths(image_config(image), links_below(root), **self._spec["paths"])
 
     def _check_paths_with_docker(self, image: dict[str, Any]) -> None:
-        """Read the image's links in a container without volumes, because `cp` would mount them."""
+        """Read the image's links in a container without volumes, because `cp` would mount them.
+
+        This temporary container makes a job with a volume start later.
+        """
         spec = self._spec
         if self._runtime.program != "docker" or not spec["is_limited_user"]:
             return
@@ -475,7 +478,11 @@ class Driver:
                 self._pause(_POLL_SECONDS if has_limits or now < begun + 10 else _INSPECT_SECONDS)
 
     def _inspect_after(self, client: subprocess.Popen[bytes]) -> State:
-        """Record the result of a container whose client has exited, unless it still runs."""
+        """Record the result of a container whose client has exited, unless it still runs.
+
+        After a prune, the client's exit code counts, unless it is 125, which the runtime also uses
+        for its own errors.
+        """
         limit = self._exceeded_limit()
         state = self._inspect()
         if state.is_running:
@@ -597,7 +604,10 @@ class Driver:
             self._kill_at = self._stop_requested_at + grace_seconds
 
     def _keeps_waiting(self, periods: int) -> bool:
-        """Wait for a busy runtime until a stop request. Podman locks its storage during a pull."""
+        """Wait for a busy runtime until a stop request. Podman locks its storage during a pull.
+
+        That delays the start and the result of other containers, and can leave a kill unconfirmed.
+        """
         self._pause(0.0)
         if self._is_stopping or periods >= _BUSY_PERIODS:
             return False

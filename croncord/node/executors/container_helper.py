@@ -3,6 +3,8 @@
 A node that is not root cannot read or delete the files that other users of a container create. The
 job's image is no place to run `chown`: it may lack the program, and its author chooses what it does.
 
+The node imports the image again if it was deleted.
+
 Imported by the container shim: standard library only.
 """
 

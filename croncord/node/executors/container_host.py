@@ -1,6 +1,9 @@
 """Finds where the runtime sees the files of a node that itself runs in a container.
 
 Such a node uses the socket of a runtime outside, which looks up every mount's source on its host.
+
+The node therefore translates paths through its own mounts. At startup, it checks with the helper
+image that the runtime sees the data directory, and the daemon log and `doctor` report a failure.
 """
 
 import re

@@ -308,7 +308,11 @@ def _keeps_daemon_user(request: LaunchRequest, account: "Account") -> bool:
 
 
 def _daemon_user(settings: ContainerSettings, account: "Account") -> str:
-    """Return the daemon's user and group as a container sees them."""
+    """Return the daemon's user and group as a container sees them.
+
+    That is user 0 in a rootless runtime. With the `docker` group, the container has no
+    capabilities.
+    """
     return "0:0" if _is_rootless(settings, account) else f"{account.uid}:{account.gid}"
 
 

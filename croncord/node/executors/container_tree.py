@@ -3,6 +3,10 @@
 The runtime signals only a container's first process and does not report a process limit. The host
 can do both, unless the container runs in a virtual machine or belongs to another user.
 
+A run that reaches `limits.processes` ends with the script's exit code instead of `limit_processes`
+if the node cannot see the cgroup, as in a container. The same happens if the script exits at once
+and there is no watch: with Docker, or at `fs.inotify.max_user_instances`.
+
 Imported by the container shim: standard library only.
 """
 

@@ -7,6 +7,9 @@ There are three routes, because each has a drawback:
 - The container's stdin has neither problem, but the image needs a shell that reads it.
 - The CLI's environment needs no shell, but is safe only for names that configure no program.
 
+On the stdin route, some shells drop image variables whose names are not identifiers, such as
+`app.mode`.
+
 Imported by the container shim: standard library only.
 """
 

@@ -89,7 +89,10 @@ class _NoResponse(StoreError):
 
 
 async def retried(send: Callable[[], Awaitable[Response]]) -> Response:
-    """Repeat a request after temporary errors, and return or raise its last outcome."""
+    """Repeat a request after temporary errors, and return or raise its last outcome.
+
+    These are connection errors and the statuses in `_TEMPORARY`. `Retry-After` is honored.
+    """
     give_up_at, pause = time.monotonic() + RETRY_SECONDS, _FIRST_PAUSE_SECONDS
     while True:
         seconds = random.uniform(pause / 2, pause)  # noqa: S311  # spreads a burst
@@ -198,7 +201,10 @@ async def _headers_and_body(response: aiohttp.ClientResponse) -> tuple[Mapping[s
 
 
 def _active_node_url(url: str, location: str, path: str) -> str:
-    """Return the target of a standby's redirect, if the credentials may be sent there."""
+    """Return the target of a standby's redirect, if the credentials may be sent there.
+
+    It must have the same path, and meet the same HTTPS and CA requirements as `vault_address`.
+    """
     try:
         target = URL(location)
     except ValueError:

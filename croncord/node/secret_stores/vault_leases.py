@@ -41,7 +41,13 @@ class _Denied(StoreError):
 
 
 class VaultLeases:
-    """A lease lasts as long as its holder is open."""
+    """A lease lasts as long as its holder is open.
+
+    It is also revoked if the script never starts. A disconnected worker keeps it until it has
+    delivered the log. If the response to a read is lost, its lease ends with its TTL or its token.
+    A policy that forbids renewal or revocation is reported in the log, by `doctor` and by `secret
+    check`.
+    """
 
     def __init__(self, tokens: VaultTokens, state: VaultState) -> None:
         self._tokens = tokens
@@ -93,7 +99,10 @@ class VaultLeases:
         return next(filter(None, [*problems, *await asyncio.gather(*keepers)]), "")
 
     async def add(self, path: str, holder: str, leased: Leased, token: Token) -> None:
-        """Record a new lease. Raises StoreError if the credentials must not be used."""
+        """Record a new lease. Raises StoreError if the credentials must not be used.
+
+        That includes a failure to write `vault.json`, so the attempt does not start.
+        """
         life = Lifetime.of(leased.lease_duration, is_renewable=leased.renewable)
         if leased.lease_id in self._state.leases:
             raise StoreError(

@@ -1,4 +1,9 @@
-"""Logs in to Vault with an AppRole or a Kubernetes service account, and backs off when rejected."""
+"""Logs in to Vault with an AppRole or a Kubernetes service account, and backs off when rejected.
+
+A rejected secret ID waits for the first full or half hour (UTC) that is at least 16 minutes away,
+also across restarts. A rejected Kubernetes login and a locked role wait 15 seconds. A change of the
+credential file ends either wait.
+"""
 
 import asyncio
 import hashlib

@@ -9,6 +9,10 @@ Vault revokes a lease together with the token that created it. Therefore:
 The node also logs in again when Vault denies a path, because the role may have a new policy. Neither
 a denial nor a lease replaces a token that is younger than a minute and than a tenth of its TTL, and
 the token stays if that login fails. A lease does not replace a periodic token.
+
+A node logs in at startup unless it still has a token, and again when the token has expired, is used
+up or was revoked. It renews a token at half of the remaining TTL, also while idle. With limited
+uses, the last possible renewal requests the maximum TTL.
 """
 
 import asyncio
@@ -86,7 +90,10 @@ class VaultTokens:
             self._end_if_unused(token)
 
     async def finish(self) -> None:
-        """Prepare for a shutdown. An AppRole token stays, because its secret ID may be used up."""
+        """Prepare for a shutdown. An AppRole token stays, because its secret ID may be used up.
+
+        An unused Kubernetes token is revoked.
+        """
         if self._login is not None and not self._login.is_approle:
             self._make_current(None)
         leasing = [it for it in self._renewals if self._holds[it.value] and it.uses is None]
@@ -139,6 +146,8 @@ class VaultTokens:
         """Raise StoreError if the node cannot authenticate.
 
         Logins can use up a secret ID, so this logs in only until the first one has succeeded.
+
+        `doctor` therefore reports no rejected login while the node has a token that it can renew.
         """
         if self._login is not None:
             await self._check_login(self._login)

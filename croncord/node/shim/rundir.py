@@ -4,7 +4,8 @@ Each file, with its writer:
 
 - `order` (daemon): the launch spec, as JSON. See `Order`.
 - `script` (daemon): the exact bytes to run.
-- `secrets` (daemon): secret variables, as JSON. The shim deletes it on reading.
+- `secrets` (daemon): secret variables, as JSON, with mode 0600. The shim deletes it on reading,
+  before the script starts.
 - `masked` (daemon): secrets that are only masked, and variables that contain them, as JSON. Also
   deleted on reading.
 - `meta` (shim): the shim's PID, start tick and boot ID, as JSON. See `take`.

@@ -19,9 +19,11 @@ from croncord.state.envelope import REQUEST_ID_BYTES
 
 DOWNLOAD_REPEAT_SECONDS: Final = 600.0
 PING_REPEAT_SECONDS: Final = 24 * 3600.0
+"""A repeated ping result is recorded once in this time, like a repeated download above."""
 COMMIT_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = 2.0
 WAITING_MAX: Final = 10_000
+"""How many entries a node keeps in memory without a quorum."""
 _REMEMBERED_MAX: Final = 50_000
 
 _log = logging.getLogger(__name__)

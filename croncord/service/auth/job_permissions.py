@@ -2,6 +2,9 @@
 
 Anyone who can edit a job can give it any tag, so a tag alone is no proof of access. What cannot be
 decided when the job is saved is stored in `JobRights`, and nodes enforce it when a run starts.
+
+A tag for which the editor has no grant counts only after an operator of that tag, or an admin,
+saves the job. An adoption and the undo of a deletion are no such save.
 """
 
 from msgspec.structs import replace

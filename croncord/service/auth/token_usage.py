@@ -1,4 +1,7 @@
-"""Records the last day on which each API token was used, without delaying requests."""
+"""Records the last day on which each API token was used, without delaying requests.
+
+`croncord token list` shows the day. Requests to the token's webhooks do not count.
+"""
 
 import asyncio
 import logging

@@ -32,7 +32,11 @@ def sees_all(caller: Caller) -> bool:
 
 
 def sees(caller: Caller, job: Job | None) -> bool:
-    """Whether the job is visible. A missing job, None, counts as one without tags."""
+    """Whether the job is visible. A missing job, None, counts as one without tags.
+
+    A caller that is restricted to tags therefore cannot see the runs of purged jobs, or other
+    users' test runs of unsaved scripts.
+    """
     return sees_tags(caller, () if job is None else job.spec.tags)
 
 

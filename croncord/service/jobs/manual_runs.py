@@ -178,6 +178,8 @@ class ManualRuns:
         """Raise Conflict if the caller's token exceeds its maximum age before `run_at`.
 
         The replicated state cannot check this, because it does not know the limit.
+
+        A run that was requested before the limit was set or lowered therefore still starts.
         """
         token = find_account(self._state_client.state, caller.name)
         if not isinstance(token, Token):

@@ -42,7 +42,10 @@ class ApprovalService:
         return self._is_approver(caller, run)
 
     def may_release(self, caller: Caller, run_id: str) -> bool:
-        """Whether the job's `approver` lets the caller end a run's wait."""
+        """Whether the job's `approver` lets the caller end a run's wait.
+
+        A release needs no approval, but only a user who could approve the run can release it.
+        """
         state = self._state_client.state
         run = state.run(run_id)
         job = state.jobs.get(run.job_id) if run else None

@@ -24,6 +24,9 @@ def owners_of(state: ClusterState, name: str) -> tuple[str, ...]:
     A token's owners are the accounts that received its secret, traced back through other tokens to
     users or the local admin token. For tokens created below feature level 4, only tokens that still
     exist can be traced.
+
+    Tokens that one admin created or rotated thus count as one user, as do those of all local admin
+    tokens.
     """
     seen = {name}
     token = find_account(state, name)

@@ -99,7 +99,11 @@ def _as_of_now(state: ClusterState, job: Job, run: Run) -> Run:
 
 
 def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
-    """Return an error if the requester may no longer set the run's variables; else empty."""
+    """Return an error if the requester may no longer set the run's variables; else empty.
+
+    A delayed run is then skipped. This happens if the requester's grant no longer allows the job's
+    user and nodes, or if the job now has a user for which the requester could not set them.
+    """
     requested = (state.job_version(job.id, run.job_version) or job).spec
     if requested.user != job.spec.user and state.has(Rule.VARIABLES_KEEP_USER):
         # What that version offered was meant for its own user.
