@@ -1,5 +1,9 @@
 """Masks recognized credentials in the output of a script, without damage to ordinary text.
 
+A value is also found if it is percent-encoded or decoded, quoted by `sh -x`, or escaped in JSON or
+a Python traceback. If a text is cut inside a value that is masked anywhere, a rest of four or more
+characters is masked.
+
 Imported by the shim: standard library only.
 """
 

@@ -117,7 +117,11 @@ class _Match(NamedTuple):
 
 
 def is_credential(name: str, value: str) -> bool:
-    """Whether a variable seems to hold a password, token or key."""
+    """Whether a variable seems to hold a password, token or key.
+
+    A switch, such as `1` or `false`, does not. Nor does a name that describes a credential, such as
+    `*_METHOD` or `*_ID`, unless its value is a random key of 16 or more characters.
+    """
     return bool(credentials_in_variable(name, value))
 
 
@@ -175,6 +179,13 @@ def _in_assignments(command: str) -> Iterator[Credential]:
 
 
 def _credential(value: str, *, is_certain: bool) -> Credential:
+    """Decide where the value is masked in a script's output.
+
+    A path, or a keyword such as `off` or `basic`, is never masked. Fewer than four characters, up
+    to five digits and the word `password` are masked only where they are marked as a credential.
+    Another value of under eight characters, one word or up to 11 digits is masked as a whole word:
+    `backup`, but not `pg_backup`. Any other value is masked wherever it appears.
+    """
     if _compiled(_KEYWORD).fullmatch(value) or _compiled(_PATH).match(value):
         return Credential(value, "nowhere")
     if not is_certain and _is_ordinary(value):  # as in `echo "no token: log in"`

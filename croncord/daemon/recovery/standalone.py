@@ -1,4 +1,8 @@
-"""Runs only a member's autonomous jobs, while it cannot start or a recovery has abandoned it."""
+"""Runs only a member's autonomous jobs, while it cannot start or a recovery has abandoned it.
+
+A member also runs this way while it waits for lost Raft data, as `systemctl status` shows. The only
+member exits instead. An abandoned member deletes its credentials when it reaches the cluster.
+"""
 
 import asyncio
 import logging

@@ -89,7 +89,10 @@ def why_not_autonomous(state: ClusterState, spec: JobSpec) -> str:
 def free_name(
     state: ClusterState, wanted: str, node: str, taken: set[str], *, needs_node: bool
 ) -> str:
-    """Return a name that no job has, depends on or left with an adopted entry, and add it to `taken`."""
+    """Return a name that no job has, depends on or left with an adopted entry, and add it to `taken`.
+
+    The node's name is appended if the name is taken, or if several hosts adopt the line at once.
+    """
     suffix = plain_name(node)[: NAME_MAX // 2]
     ends = [f"-{suffix}"] if needs_node else ["", f"-{suffix}"]
     for end in chain(ends, (f"-{suffix}-{number}" for number in count(2))):
@@ -224,7 +227,11 @@ def _reaches_beyond_host(now: JobSpec, wanted: JobSpec) -> bool:
 
 
 def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]:
-    """Return the fields that only work together, if the job has to keep one of them."""
+    """Return the fields that only work together, if the job has to keep one of them.
+
+    The imported job of a timer keeps running the service's commands itself if it has secrets or
+    parameters, can run on other nodes, or has an edited script, user, variables or limits.
+    """
     if now.target.nodes != wanted.target.nodes or now.container.image:
         return _EXECUTION
     if entry.kind == "timer":

@@ -1,4 +1,8 @@
-"""Previews and starts the adoption of entries."""
+"""Previews and starts the adoption of entries.
+
+If the entry changes after the preview, a job that was already created stays paused, and the next
+adoption uses it.
+"""
 
 import dataclasses
 import shlex

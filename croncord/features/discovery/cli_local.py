@@ -1,4 +1,8 @@
-"""`croncord discover release --local`: restore this host's entries without a cluster."""
+"""`croncord discover release --local`: restore this host's entries without a cluster.
+
+A running node then skips the jobs' later times. The command waits up to 75 seconds for the cluster
+to pause the jobs. In an uninstallation, a run that still waits for its random delay is missed.
+"""
 
 import argparse
 import os

@@ -17,7 +17,11 @@ _OUTPUT_LEVEL: Final = needed_level(Notify(on=("output",)))
 
 
 def with_cron_mail(state: ClusterState, spec: JobSpec, draft: Draft, node: str) -> JobSpec:
-    """Add the event `output` and the recipients' email channels, unless a user chose others."""
+    """Add the event `output` and the recipients' email channels, unless a user chose others.
+
+    A line with cronie's `-n` does not get `output`. An email channel is added only for a recipient
+    that the job's usual channels do not reach, and not if it has other addresses too.
+    """
     notify = spec.notify
     # A host must not direct the output of a job that has secrets or runs elsewhere.
     if not draft.mail_to or notify.muted or spec.secrets or spec.target.nodes != (node,):

@@ -137,7 +137,11 @@ class ImportedJobs:
         return None
 
     def is_credible(self, job: Job, node: str, entry: Entry) -> bool:
-        """Whether to believe a job's `origin`, which any editor can write. Records why not."""
+        """Whether to believe a job's `origin`, which any editor can write. Records why not.
+
+        It is believed if the job already ran as the entry's user on that node, or its author is
+        allowed to run such a job. Otherwise an adoption creates a new job, and warns.
+        """
         author = self._authors.of_false_origin(job, entry.user, node)
         if author:
             self.false_claims[node, entry.id] = (

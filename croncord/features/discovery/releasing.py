@@ -1,4 +1,7 @@
-"""Previews the release of entries, and builds the changes that start it. Pure."""
+"""Previews the release of entries, and builds the changes that start it. Pure.
+
+The release of a line that cron would not run afterward is refused, except with `--local`.
+"""
 
 from datetime import datetime
 

@@ -114,7 +114,12 @@ class Steps:
         return self._change(replace(asked, phase="returning", is_stopped=True))
 
     def false_misses(self) -> list[AcknowledgeFailure]:
-        """Acknowledge the times that the host ran between a local release and the node's return."""
+        """Acknowledge the times that the host ran between a local release and the node's return.
+
+        While the node is stopped, the job's times are lost, or missed if it is not autonomous. At
+        the node's return, the job catches up on its last time, unless the host has run the entry
+        since.
+        """
         adoption, at = self._adoption, self._adoption.handed_over_at
         if adoption.is_owned or at is None or adoption.requested_by != f"node:{adoption.node}":
             return []
@@ -226,7 +231,10 @@ class Steps:
             yield from self._gap(start, after)[:-1]
 
     def _gap(self, after: datetime, until: datetime) -> tuple[Decision, ...]:
-        """Run the last of the times that the scheduler did not see, and record the others."""
+        """Run the last of the times that the scheduler did not see, and record the others.
+
+        At most 100 times get a record.
+        """
         if self._job is None:
             return ()
         timetable = Timetable(self._job, self._state.calendars)

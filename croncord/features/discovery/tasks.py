@@ -268,7 +268,10 @@ class Handovers:
 
 
 class AbandonedEntries:
-    """Searches each nearby node once after it has joined, which all nodes do after a restore."""
+    """Searches each nearby node once after it has joined, which all nodes do after a restore.
+
+    It does so only in a node's first day, omits ephemeral workers, and reports up to 100 entries.
+    """
 
     def __init__(self, services: Services) -> None:
         self._services = services

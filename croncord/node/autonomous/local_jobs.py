@@ -355,6 +355,11 @@ class LocalJobs:
         return seconds
 
     def _has_tried_cluster(self) -> bool:
+        """Whether the node has tried to reach the cluster since its start, or its last refusal.
+
+        It tries for up to 5 seconds, and a rebooted member for 15. Runs also wait for the host's
+        mounts.
+        """
         if self._host.is_refused():  # once accepted, it must learn what it has already reported
             self._tries_since = self._clock.monotonic()
         if self._clock.monotonic() - self._tries_since >= FIRST_CONTACT_SECONDS:
@@ -362,7 +367,11 @@ class LocalJobs:
         return self._is_current() and not self._is_outdated()
 
     async def _move_early_runs(self) -> None:
-        """Let the cluster record the runs that a clock started hours or years too early."""
+        """Let the cluster record the runs that a clock started hours or years too early.
+
+        A run that started more than three hours early is recorded when it ends, under the current
+        time.
+        """
         host_now, leader_now = to_milliseconds(self._clock.now()), self._leader_now()
         limit = leader_now + _FAR_AHEAD
         owners = self._replica.state.delegations.of_node(self._name)

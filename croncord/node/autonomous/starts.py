@@ -1,4 +1,8 @@
-"""Starts the runs of the jobs in the journal. It knows no cluster, so it never waits for one."""
+"""Starts the runs of the jobs in the journal. It knows no cluster, so it never waits for one.
+
+Timeouts work without the cluster too. If the daemon is killed between the journal's entry and the
+launch, the run is lost.
+"""
 
 import asyncio
 import logging

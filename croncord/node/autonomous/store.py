@@ -3,6 +3,9 @@
 A record is a length, a checksum and a MessagePack map. The header is a record with the size that
 is known to be synced. It is updated after each sync, so a bad record beyond that size is a torn
 write, and one within it is damage.
+
+The file holds a job until the node gives it up. A removed member keeps the file, and so does a
+removed worker that was cut off or has unreported runs. Backups do not include it.
 """
 
 import asyncio

@@ -80,7 +80,10 @@ def change(
 def _passed_unknown(
     local: LocalJob, job: Job, first_due: datetime | None, facts: Facts
 ) -> list[Entry]:
-    """Return entries for the times of a new schedule that passed while the old one was followed."""
+    """Return entries for the times of a new schedule that passed while the old one was followed.
+
+    They are misfires.
+    """
     progress = local.progress
     times = takewhile(progress.done_until.__ge__, times_of(job, first_due, progress.sent_until))
     unknown = islice((it for it in times if not local.entries.has(it)), facts.late_max)
@@ -95,7 +98,11 @@ def record(journal: Journal, local: LocalJob, entries: list[Entry]) -> None:
 
 
 def rewind(journal: Journal, local: LocalJob, now: datetime) -> None:
-    """After the clock was set back, make the times due again that were neither started nor sent."""
+    """After the clock was set back, make the times due again that were neither started nor sent.
+
+    Reported times recur only if the whole cluster's clock was ahead, and once the node has learned
+    of the correction. Until then, it logs a warning, and the cluster alerts on the missing reports.
+    """
     progress = local.progress
     if progress.done_until > now + _SET_BACK and progress.done_until > progress.sent_until:
         back = max(now - _SET_BACK, progress.sent_until)

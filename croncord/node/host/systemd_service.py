@@ -3,6 +3,10 @@
 This is the program `$CRONCORD_RUN_SERVICE`, which the job of an adopted timer calls. Stored jobs
 rely on its argument and on `NOTHING_TO_DO`. It imports everything at its start, so an upgrade
 cannot affect a run.
+
+The service is not a child of the run, so the run's CPU and memory usage does not include it. A
+restart of the node or of the guard unit, as by needrestart, does not affect a run. A message from
+`logger` can be missing from the log, because journald cannot tell the unit of an exited process.
 """
 
 import fcntl
@@ -264,7 +268,11 @@ class Outcome(NamedTuple):
 
 
 def outcome_of(before: UnitState, after: UnitState, start_error: str, *, has_stop: bool) -> Outcome:
-    """Judge a start by the states around it. `systemctl start` also fails if systemd is upgraded."""
+    """Judge a start by the states around it. `systemctl start` also fails if systemd is upgraded.
+
+    The exit code is 1 if a failed service's own code is 0 or `NOTHING_TO_DO`, and also for a start
+    limit or a failed dependency or assertion.
+    """
     has_started = after["InvocationID"] != before["InvocationID"]
     if after.was_skipped and not start_error:
         return Outcome(NOTHING_TO_DO, "has nothing to do, because a condition is not met")

@@ -1,6 +1,9 @@
 """Local attempts that ended before the cluster knew them. They wait on disk, not in memory.
 
 Each has a synced directory in `RUNS/ended`, with only its `Conclusion`, log and packed artifacts.
+
+A power failure can still lose a run that ended in the last half minute, if it had been reported as
+running or the daemon was stopped.
 """
 
 import logging

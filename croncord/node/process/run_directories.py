@@ -1,6 +1,9 @@
 """Where the directories of attempts are: in `RUNS`, or in memory while that disk is full.
 
 Only autonomous runs use memory. One of them may be the job that frees the disk.
+
+The disk counts as full below 2 MiB or 32 inodes. Container jobs, and hosts without room in
+/dev/shm, have only the reserve of 4 MiB on the disk, and then fail with `start_failed`.
 """
 
 import hashlib

@@ -3,6 +3,10 @@
 A command inherits the limits of cron's daemon, and gets the rest from a PAM session. The host's own
 PAM modules open that session here too, so nothing of it is copied or imitated.
 
+Limits that PAM does not set are the node's if cron is stopped. If cron's PAM file was uninstalled,
+the account check, variables and limits of Debian's default file apply. A run also gets the
+`CRONCORD_*` variables, but none of the defaults of other jobs.
+
 Imported by the shim: standard library only.
 """
 

@@ -68,7 +68,10 @@ class _Reader:
 
 
 class OutputRecorder:
-    """Reads each stream before and after masking. Users see only text from the masked one."""
+    """Reads each stream before and after masking. Users see only text from the masked one.
+
+    A recognized credential never rejects an output or item, and never fails a run.
+    """
 
     def __init__(
         self,

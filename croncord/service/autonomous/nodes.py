@@ -28,7 +28,11 @@ _POLL_SECONDS: Final = 0.1
 async def unconfirmed_jobs(
     client: StateClient, caller: Caller, job_ids: Iterable[str] | None = None
 ) -> list[UnconfirmedJob]:
-    """Give the nodes that are up a moment to confirm, then return the visible jobs that remain."""
+    """Give the nodes that are up a moment to confirm, then return the visible jobs that remain.
+
+    They get 2.5 seconds. The response to a change does not wait, so it lists healthy nodes too. A
+    node that is down receives the job when it returns.
+    """
     if job_ids is None:
         job_ids = {it.job_id for it in client.state.delegations.values() if not it.is_confirmed}
     jobs = [it for it in map(client.state.job_or_deleted, job_ids) if it and sees(caller, it)]

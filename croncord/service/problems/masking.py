@@ -2,6 +2,11 @@
 
 Records and logs keep the text as it was printed. Masking it when it is read also covers runs of
 earlier releases, and changes nothing in the replicated state.
+
+The values come from the version of the job that the run used. If that is no longer kept, as after
+20 edits or a purge, the run's error line and log excerpt are omitted. Only its host knows a
+credential from /etc/environment, so after an upstream run has passed one on, the items, errors and
+excerpts of the downstream runs are withheld. Of too many variables, the shortest are examined.
 """
 
 import shlex

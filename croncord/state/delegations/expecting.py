@@ -1,5 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The records of delegated times that their nodes have not reported."""
+"""The records of delegated times that their nodes have not reported.
+
+A record stays pending while its run is queued behind a running one. It also does so for up to an
+hour while its node reports older runs or has a clock that is behind.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta

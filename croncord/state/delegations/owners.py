@@ -150,7 +150,12 @@ def _is_ready(state: ClusterState, job: Job, node: Node) -> bool:
 
 
 def _has_run_elsewhere(state: ClusterState, job: Job, name: str) -> bool:
-    """Whether a run is on another node or may go there. An owner sees only its own scripts."""
+    """Whether a run is on another node or may go there. An owner sees only its own scripts.
+
+    Unless `overlap` is `allow`, the leader therefore schedules a moved job until such runs have
+    ended, and its concurrency policy counts them. Queued runs and retries count, but delayed runs
+    do not.
+    """
     if any(it.node != name for it in state.runs_with_node(job.id)):
         return True
     return state.has_run(job.id, lambda it: may_go_elsewhere(state, job, it, name))

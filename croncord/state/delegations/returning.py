@@ -2,6 +2,9 @@
 """Gives a node that joins again the delegations of its name, so that it can report their runs.
 
 They are recalled, so the node's final report ends them, and new ones begin as usual.
+
+After `node remove`, the times up to the removal are lost. Later ones are queued or missed, although
+a host that is cut off still starts them. Its reports replace those records too.
 """
 
 from collections.abc import Iterable

@@ -3,6 +3,9 @@
 The line runs the same commands with the same input and output. A program that SIGPIPE ends has not
 failed, and neither has a grep that prints nothing. `set -o pipefail` would count both as failures,
 and Debian 12's sh lacks it.
+
+SIGPIPE is a failure only in the last program. The shell's own messages, such as "not found", can
+differ. A line with `pipefail` changes only if its pipe ends in a grep that filters.
 """
 
 import re
@@ -49,7 +52,11 @@ def with_work_result(line: str, shell: str) -> str | None:
 
 
 def _is_safe(pipe: Pipe, *, exits_on_error: bool) -> bool:
-    """Whether its status changes nothing but the result, and is not zero only after a failure."""
+    """Whether its status changes nothing but the result, and is not zero only after a failure.
+
+    It is not if the status decides what runs next, if another command follows the pipe, if `head`
+    can close it, or if a false test or a held lock would become a failure.
+    """
     commands = pipe.pipeline.commands
     if not pipe.use.is_result or pipe.is_cut_short or commands[0].words[:1] == ["time"]:
         return False

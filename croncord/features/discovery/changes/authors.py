@@ -72,7 +72,11 @@ class Authors:
         return "" if author and author.may_define(of_entry) else version.updated_by
 
     def has_unconfirmed_code(self, job: Job) -> bool:
-        """Whether the job has code of its own by an author who could not have chosen its user."""
+        """Whether the job has code of its own by an author who could not have chosen its user.
+
+        If the author is no longer among the retained versions, that is so only while a restricted
+        account could have been the author.
+        """
         spec = job.spec
         # Without digests, a job never follows its host.
         if not spec.origin.imported or spec.origin.imported.get(_CONFIRMED) == _code_digest(spec):

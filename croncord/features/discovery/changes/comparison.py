@@ -1,4 +1,10 @@
-"""How a host differs from what it was when a job adopted its entry. Pure; see ../DESIGN.md."""
+"""How a host differs from what it was when a job adopted its entry. Pure; see ../DESIGN.md.
+
+Two lines are similar if one has all the words of the other, apart from options, redirections and
+the numbers of releases in paths. Comments, other lines, variables below the line, /etc/environment,
+a stopped cron and edits of the job are no changes. Neither is another time zone for an `@reboot`
+line or an interval timer. While a file cannot be read, its entries keep their last state.
+"""
 
 import re
 from collections import defaultdict

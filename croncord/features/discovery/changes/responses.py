@@ -1,4 +1,8 @@
-"""The three responses to a change on the host: keep the job, update it, or pause it."""
+"""The three responses to a change on the host: keep the job, update it, or pause it.
+
+If an update takes over a new line, the old one becomes a plain comment. If the host has restored
+the entry, the job cannot be kept, and a pause releases the entry.
+"""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime

@@ -179,7 +179,10 @@ class CrontabMoves:
         return self._wait_for_delay(found)
 
     def _wait_for_delay(self, found: Found) -> str:
-        """Raise NotNow while cronie may be delaying a run. Return a refusal if that lasts too long."""
+        """Raise NotNow while cronie may be delaying a run. Return a refusal if that lasts too long.
+
+        A move waits for less than two minutes. The refusal says when to try again.
+        """
         until = delayed_until(found, self._at)
         if until is None or until <= self._at:
             return ""

@@ -1,4 +1,9 @@
-"""Lists the entries of the host's crontabs. This changes nothing."""
+"""Lists the entries of the host's crontabs. This changes nothing.
+
+It reads /etc/crontab, /etc/cron.d and the crontabs of all users, but no file that cron skips
+because of its name. A line's ID is a digest of its file and its text. A line that is not UTF-8 or
+ends with a carriage return cannot be adopted, which does not affect the other lines.
+"""
 
 import os
 import re

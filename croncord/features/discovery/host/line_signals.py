@@ -124,6 +124,7 @@ class LineSignals:
 
     @cached_property
     def _sends_mail(self) -> bool:
+        """Whether /usr/sbin/sendmail exists, unless cronie's option `-m` or `-s` decides."""
         options: dict[str, str] = {}
         if self._daemon.process and not self._daemon.is_debian:
             with suppress(getopt.GetoptError):  # an unknown cron probably uses sendmail

@@ -3,6 +3,9 @@
 systemd may trigger a timer long after its scheduled time, and only remembers the last trigger
 across a stop or a reboot if the timer is persistent. Every timer is therefore persistent while it
 moves. An adoption reads its handover time from the stamp, and a release writes it there.
+
+If systemd has not yet started a run that is due, because of AccuracySec or RandomizedDelaySec, the
+adopting job starts it at once.
 """
 
 from collections.abc import Generator, Sequence

@@ -2,6 +2,9 @@
 
 In the URL, the headers and the data, the plugin replaces a placeholder such as `[id]` with that
 property of the run. Other text in brackets stays.
+
+Only `[event]`, `[event_title]`, `[id]` and `[hostname]` are converted. An event with another
+placeholder is rejected.
 """
 
 import re

@@ -1,4 +1,8 @@
-"""Recognizes the lines that are better left to cron: a tool rewrites them, or the node needs them."""
+"""Recognizes the lines that are better left to cron: a tool rewrites them, or the node needs them.
+
+The tools are Ansible, Puppet, Chef, Salt, CFEngine and whenever. Only the line itself is examined,
+not the scripts that it calls.
+"""
 
 import re
 from typing import Final

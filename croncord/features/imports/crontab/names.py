@@ -1,4 +1,8 @@
-"""Generation of job names from the words of crontab commands."""
+"""Generation of job names from the words of crontab commands.
+
+`/usr/local/bin/backup` in the crontab of `postgres` becomes `postgres-backup`. Wrappers such as
+`bash -c '…'`, `flock` and `bundle exec` are left out.
+"""
 
 import re
 import shlex

@@ -84,7 +84,11 @@ def read_crontab(text: str, *, system: bool, cron: Cron = DEBIAN) -> list[Line]:
 
 
 def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
-    """Detect a crontab's implementation: `likely`, unless another accepts more lines."""
+    """Detect a crontab's implementation: `likely`, unless another accepts more lines.
+
+    A crontab that sets CRON_TZ or RANDOM_DELAY follows cronie, even if cronie rejects some of its
+    lines. One in cron's own locations follows the host's cron instead.
+    """
     # The others may reject fewer lines, but only because they ignore the time zone.
     if _sets_times(text, system=system):
         return CRONIE

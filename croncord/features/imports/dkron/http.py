@@ -1,4 +1,7 @@
-"""Conversion of Dkron's `http` executor, which sends a request with Go's default client."""
+"""Conversion of Dkron's `http` executor, which sends a request with Go's default client.
+
+The script follows redirects only for GET, HEAD and POST.
+"""
 
 import json
 import re

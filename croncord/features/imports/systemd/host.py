@@ -163,7 +163,10 @@ def _is_service_file(argument: str) -> bool:
 
 
 def host_specifiers(user: str) -> dict[str, str]:
-    """Return the specifiers that describe this host and the owner of user units."""
+    """Return the specifiers that describe this host and the owner of user units.
+
+    `%H` therefore works only in an import on the timer's host.
+    """
     name = socket.gethostname()
     found = {"H": name, "l": name.partition(".")[0]}
     if user and (account := find_user(user)):

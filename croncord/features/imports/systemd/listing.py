@@ -1,4 +1,8 @@
-"""Unit files in one text, as `systemctl cat` prints them: each below a comment with its path."""
+"""Unit files in one text, as `systemctl cat` prints them: each below a comment with its path.
+
+`systemctl cat` names only the template of an instance, so the user has to change `dump@.timer` in
+that comment to `dump@main.timer`.
+"""
 
 import re
 from collections.abc import Iterator, Sequence

@@ -2,6 +2,10 @@
 
 Variables are expanded when the script runs, so environment files and their secrets stay on the
 host, and edits of the job's environment take effect.
+
+An environment file cannot set bash's read-only variables, such as UID. If a command exits with the
+code of an unmet condition, the run fails with code 1. An ExecCondition that exits with 129 to 192
+or 255 fails the run too.
 """
 
 import re

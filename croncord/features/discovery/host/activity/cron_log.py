@@ -1,4 +1,7 @@
-"""The starts that cron has logged, in the journal or in the files of syslog."""
+"""The starts that cron has logged, in the journal or in the files of syslog.
+
+In the journal, only root can forge a start, or under cronie also the line's user.
+"""
 
 import os
 import re

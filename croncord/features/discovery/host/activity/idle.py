@@ -2,6 +2,10 @@
 
 Only lasting facts decide a guard: that systemd or anacron is there, or that a program is not. Any
 other guard may be true or false, and any other command is work.
+
+The guards are file tests and `command -v`. One for a data file, such as `[ -f import.csv ]`,
+decides nothing, nor does a program that is missing from a place such as /mnt or /tmp. A script that
+begins by exiting under systemd is idle too.
 """
 
 import os

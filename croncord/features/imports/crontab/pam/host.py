@@ -190,7 +190,11 @@ def _limits(modules: Sequence[Module], user: UnixUser, files: _Files) -> tuple[i
 
 
 def _open_files(limit: Limit, notes: list[str]) -> int | None:
-    """Return the soft limit. A job has a single limit, which its programs cannot raise."""
+    """Return the soft limit. A job has a single limit, which its programs cannot raise.
+
+    The node's own hard limit caps it. A soft limit of 1024 with a higher hard limit is left to the
+    node's defaults.
+    """
     if not limit:
         return None
     hard = limit.get("hard", math.inf)
