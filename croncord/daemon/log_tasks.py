@@ -109,6 +109,7 @@ class LogMaintenance:
             gauge(
                 "croncord_output_copies_missing",
                 "Number of complete run logs that this node still has to copy from other nodes",
+                # It omits the logs that only wait for the next batch of copies.
                 len(self._replicator.overdue) + gaps[Absence.UNREACHABLE].runs,
             ),
             Family(

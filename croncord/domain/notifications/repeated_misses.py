@@ -24,7 +24,11 @@ def with_unreported(alert_state: AlertState, run: Run, at: datetime) -> AlertSta
 
 
 def repeats_miss(run: Run, alert_state: AlertState, recent: Mapping[str, Sequence[Run]]) -> bool:
-    """Whether the job's open alert is about the run before this one, which lacked a node too."""
+    """Whether the job's open alert is about the run before this one, which lacked a node too.
+
+    Missed runs must have the same reason. The same gap applies to the `lost` events of an
+    autonomous job whose host is cut off.
+    """
     if run.is_unreported and alert_state.trouble and alert_state.last_unreported:
         return run.nominal_time - alert_state.last_unreported <= SERIES_GAP
     if run.late_report:  # counted in one message

@@ -23,7 +23,11 @@ class Cause(NamedTuple):
 
 
 def error_of(run: Run | Notification) -> str:
-    """Return the one line that explains a failed or timed-out run; empty for other runs."""
+    """Return the one line that explains a failed or timed-out run; empty for other runs.
+
+    The node searches the last 2,000 lines or 128 KiB of stdout and of stderr for it. After a
+    timeout or an exceeded limit, and for external jobs, only the last ten lines are searched.
+    """
     if run.state not in DIAGNOSED_STATES:
         return ""
     if run.error:

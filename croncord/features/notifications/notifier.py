@@ -54,7 +54,11 @@ def alarms(
 
     @cache
     def must_wait(job_id: str) -> bool:
-        """Whether nodes may be about to report what happened without the cluster."""
+        """Whether nodes may be about to report what happened without the cluster.
+
+        A new leader therefore raises no deadline or late alert for an autonomous job in its first
+        minute.
+        """
         if elected_at is not None and _may_have_ended(state, job_id, elected_at, now):
             return True
         is_delegated = bool(state.delegations.of_job(job_id))

@@ -398,7 +398,10 @@ def _names_job(notification: Notification, job_id: str) -> bool:
 
 
 def _visible_part(state: ClusterState, caller: Caller, delivery: Delivery) -> Delivery | None:
-    """Return the delivery, reduced to the caller's jobs if it is also about something else."""
+    """Return the delivery, reduced to the caller's jobs if it is also about something else.
+
+    Users who are limited to tags see no node alert.
+    """
     notification = delivery.notice
     own = tuple(it for it in notification.problems if sees_job_id(state, caller, it.job_id))
     if sees_job_id(state, caller, notification.job_id) and own == notification.problems:

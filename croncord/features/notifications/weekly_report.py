@@ -2,6 +2,8 @@
 
 The leader reads its daily totals and commits the text, which is then delivered like any other
 notification.
+
+The daily totals also count the runs that retention has deleted.
 """
 
 import logging

@@ -73,7 +73,12 @@ _NEXT_STEPS: Final[Mapping[str, tuple[str, str]]] = {
 def tokens_in_use(
     state: ClusterState, policy: SecurityPolicy, now: datetime
 ) -> Iterator[tuple[str, Expiry]]:
-    """Yield the ID and the expiry of each token that is still used shortly before its end."""
+    """Yield the ID and the expiry of each token that is still used shortly before its end.
+
+    A token is in use if it, or a webhook or ping URL that it created, was used in the last quarter
+    of its lifetime and in its last 35 days. It counts as replaced when a newer token that was
+    created with the same name has taken over its requests.
+    """
     used = [it for it in state.tokens.values() if it.last_used_on]
     ending = [(it, expiry) for it in used if (expiry := _near_expiry(it, policy, now))]
     if not ending:
@@ -143,6 +148,7 @@ def stored_expiry(problem: ClusterProblem) -> Expiry | None:
 
 
 def _problem(key: str, subjects: list[str], first: Expiry, now: datetime) -> ClusterProblem:
+    """On the last day of a certificate or CA, the problem is critical, so `doctor` fails."""
     is_plural = len(subjects) > 1 and first.what not in (CA, WORKER_CA)
     stage, verb = first.stage(now), "expire" if is_plural else "expires"
     if stage == 0:

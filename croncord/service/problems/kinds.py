@@ -419,7 +419,11 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
 JOB_STATE_KINDS: Final = tuple(
     name for name, it in KINDS.items() if it.of_job and name != "failure"
 )
-"""Shown and filtered like job states. A failure has the state of its run."""
+"""Shown and filtered like job states. A failure has the state of its run.
+
+The API has them in a job's `problems` and leaves its `state` as it is, so a late job can also match
+`--state succeeded`.
+"""
 
 
 def label_of(problem: Problem) -> str:

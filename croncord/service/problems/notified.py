@@ -1,4 +1,7 @@
-"""Whether the channels were notified of a problem, and why not. Derived for the rows on a page."""
+"""Whether the channels were notified of a problem, and why not. Derived for the rows on a page.
+
+"Routed to" means that the state has no record of a delivery, as for Alertmanager.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence

@@ -25,6 +25,10 @@ def channels(state: ClusterState, now: datetime) -> Iterator[Problem]:
 
 
 def channel_problem(state: ClusterState, name: str, now: datetime) -> Problem | None:
+    """Return the channel's problem, if it has one.
+
+    After a rejected notification is dropped, the channel counts as failing until it accepts another.
+    """
     problem = partial(
         Problem, key=f"channel/{name}", name=f"the channel {name}", path="/settings/notifications"
     )

@@ -60,7 +60,10 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def channel_alert(problem: Problem, now: datetime) -> Notification | None:
-    """Return the event for a channel's problem, for which the state raises none, once it is due."""
+    """Return the event for a channel's problem, for which the state raises none, once it is due.
+
+    The other default channels get it as a `cluster_problem` with the key `channel/NAME`.
+    """
     if problem.kind != "channel" or now - (problem.since or now) < EVENT_AFTER:
         return None
     # Only admins may see the detail, which is the channel's response.

@@ -1,4 +1,7 @@
-"""The rows of the problem list, and their count, which the header of every page shows."""
+"""The rows of the problem list, and their count, which the header of every page shows.
+
+The header and the browser tab count the unacknowledged rows.
+"""
 
 import asyncio
 from collections.abc import Sequence

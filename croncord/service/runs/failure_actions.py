@@ -98,6 +98,7 @@ class FailureActions:
         one_per_group: bool = False,
         is_limited: bool = True,
     ) -> ops.FailureReport:
+        """Apply the action to the selected failures. Stop early if the client disconnects."""
         selected = await self._select(caller, wanted, matches)
         results: list[ops.FailureResult] = []
         changes: set[str] = set()

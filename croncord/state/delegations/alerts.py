@@ -29,6 +29,7 @@ from croncord.state.state import ClusterState, FeatureTable
 
 QUIET: Final = timedelta(seconds=10)
 HOLD_MAX: Final = timedelta(minutes=15)
+"""A job's notifications wait until `QUIET` after its last late report, but at most this long."""
 _ORDER: Final = ("output", "warning", "missed", "lost", "failure")
 """The style `changes` describes a problem by its last event."""
 
@@ -106,7 +107,12 @@ def is_arriving(state: ClusterState, job_id: str, now: datetime) -> bool:
 
 
 def release(state: ClusterState, job_id: str, deadline: datetime | None, at: datetime) -> None:
-    """Queue the held notifications. `deadline` is the last one that a success has missed."""
+    """Queue the held notifications. `deadline` is the last one that a success has missed.
+
+    That deadline sends `too_long` unless it has had an alert. `recovery` comes last, and only if no
+    alert is open. A job that was deleted meanwhile sends nothing. Alertmanager gets the late
+    failures only while the job still fails.
+    """
     job, held = state.jobs.get(job_id), LATE_REPORTS.of(state).pop(job_id, None)
     if job is None or held is None:
         return

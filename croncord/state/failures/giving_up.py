@@ -35,7 +35,10 @@ def is_given_up(state: ClusterState, failure: OpenFailure) -> bool:
 
 
 def is_given_up_skip(state: ClusterState, run: Run) -> bool:
-    """Whether a user has given up such a skip. A retired step would otherwise alert every day."""
+    """Whether a user has given up such a skip. A retired step would otherwise alert every day.
+
+    The step's further skips for the same cause are neither listed nor sent until it has succeeded.
+    """
     is_stopped_step = status(run).alert == "stopped" and gates_of(run).skip_alert == "step"
     if not (is_stopped_step and state.has(Rule.LISTED_ALERTS)):
         return False

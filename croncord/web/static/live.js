@@ -1,4 +1,6 @@
 // Live regions, list filters, and the marks of a page that cannot refresh.
+// After `GRACE_MS`, such a page turns gray, says "Not updating", and shows the reason and the age of
+// its data. It recovers by itself, unless the user needs to sign in again.
 
 import { debounce, urlFor, parseHtml } from "./ask.js";
 import { connect } from "./events.js";

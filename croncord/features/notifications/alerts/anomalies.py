@@ -1,6 +1,9 @@
 """Detects runs that deviate from their job's history, while running and after a success.
 
 The leader checks its run history and commits the findings, which are stored in the run records.
+
+Of several unusual runs in a row, only the first is reported. Runs that a host reports late are not
+checked. PagerDuty, Opsgenie and Alertmanager get no `unusual` event.
 """
 
 import logging

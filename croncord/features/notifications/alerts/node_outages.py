@@ -35,6 +35,7 @@ DOWN_SECONDS: Final = 55.0
 GATHER_SECONDS: Final = 30.0
 """How long a notification waits for further nodes that fail or recover at about the same time."""
 JOBS_NAMED: Final = 20
+"""An alert names this many jobs that no other node can run, whatever their own channels are."""
 
 K = TypeVar("K", bound=Hashable)
 

@@ -53,6 +53,7 @@ def base_url(state: ClusterState, node: str) -> str:
 
 
 def job_facts(state: ClusterState, notification: Notification) -> JobFacts:
+    """Include the job's time zone, in which a message shows times, and the limit of a timeout."""
     job, timeouts = state.jobs.get(notification.job_id), _timeouts(state, notification)
     if job is None:
         return JobFacts(timeouts=timeouts)
@@ -103,7 +104,11 @@ def _description(spec: JobSpec) -> str:
 async def with_output(
     delivery: Delivery, channel: Channel, history: RunHistory, logs: RunLogs
 ) -> Delivery:
-    """Give an `output` event as much of the run's logs as suits the channel."""
+    """Give an `output` event as much of the run's logs as suits the channel.
+
+    If the logs cannot be read in `READ_SECONDS`, the message has the stored excerpt: the last 10
+    lines, up to 1,000 characters. A mark says that the beginning is omitted.
+    """
     notification = delivery.notice
     if notification.kind != "output" or channel.kind in INCIDENT_TOOLS:
         return delivery

@@ -58,6 +58,7 @@ SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Message], Request]]] = M
 """The sender of each chat and incident service."""
 
 _REJECTIONS_BEFORE_BARE: Final = 2
+"""After so many, a chat, ntfy or email gets a rejected message without errors and logs."""
 
 
 class Senders:

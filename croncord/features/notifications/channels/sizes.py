@@ -35,7 +35,12 @@ _PRIORITIES: Final = (
     ("results", _ALL),
     ("output", _ALL),
 )
-"""The order in which the shortest message grows: fields of `Room`, each up to an amount."""
+"""The order in which the shortest message grows: fields of `Room`, each up to an amount.
+
+So the logs are cut first, down to 300 characters per run. Then follow the other results of late
+reports, the errors of the other problems, the list of problems, the first error, and the rest. Most
+limits count UTF-16 units, so an emoji counts as two characters or more.
+"""
 
 
 def fitted(message: Message, build: Build, bytes_max: int) -> Request:
@@ -75,6 +80,9 @@ class SizeLimits:
     """Finds the limits that no sender can know, such as that of a proxy.
 
     It remembers them for a while, so that each message need not be rejected first.
+
+    A rejected request is repeated up to five times, with the same delivery ID. The lower limit then
+    applies for an hour, or until the channel is saved.
     """
 
     def __init__(self, clock: Clock) -> None:

@@ -17,7 +17,11 @@ _FOR_ALERTS: Final = 1 / 3
 """The part of a limit that other notifications leave unused."""
 _AT_ONCE: Final = 1 / 6
 _STEADY: Final = 1 - _FOR_ALERTS - _AT_ONCE
-"""Routine notifications get a small burst and then an even pace, so that they never stop for long."""
+"""Routine notifications get a small burst and then an even pace, so that they never stop for long.
+
+The burst is a sixth of each rate or daily quota, and the pace is half of it. Discord, for example,
+gets 5 at once and then one every 4 seconds.
+"""
 _SPARE: Final = 1
 """For a request that the previous leader has made but not recorded."""
 

@@ -38,6 +38,7 @@ PATIENCE_SECONDS: Final = 4.0
 """How long an alert waits for a routine delivery that is under way. Reading its logs takes less."""
 _LONGEST_DELAY: Final = timedelta(seconds=LONGEST_DELAY_SECONDS)
 _THROTTLED_SECONDS: Final = 3600.0
+"""A channel waits as `Retry-After` says, and then keeps the two intervals below for this long."""
 _THROTTLED_APART_SECONDS: Final = 1.1
 """For a channel that has rate-limited us. Chat services allow one message per second."""
 _THROTTLED_ROUTINE_APART_SECONDS: Final = 12.0

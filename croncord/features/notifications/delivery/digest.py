@@ -1,4 +1,8 @@
-"""One message for people in place of the routine notifications that a service has no room for."""
+"""One message for people in place of the routine notifications that a service has no room for.
+
+The delivery history lists each replaced notification as `dropped`. Webhook and command channels
+never get such a message.
+"""
 
 import shlex
 from collections import Counter, defaultdict

@@ -25,6 +25,7 @@ from croncord.state.notifications.reports import Reported
 from croncord.state.state import ClusterState
 
 NAMED_MAX: Final = 100
+"""A message names this many problems, and counts the others."""
 _LATE_ERRORS_MAX: Final = 500
 """Per message, which has to fit into one command."""
 _COMMON_FROM: Final = 10

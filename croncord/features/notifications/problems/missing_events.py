@@ -104,7 +104,11 @@ async def missing_alerts(
     space: QueueSpace,
     now: datetime,
 ) -> list[MissedAlert]:
-    """Return an event for each open problem that is routed to a channel which lacks it."""
+    """Return an event for each open problem that is routed to a channel which lacks it.
+
+    A failure is described by its newest run. If a job fails again during a `job mute`, the end of
+    the mute sends that failure, even if the channel knew the problem.
+    """
     standing = {problem_key(it): it for it in standing_alerts(state, now)}
     gaps = _Gaps(state, space, now)
     async for it in paced(listed.values()):
@@ -121,6 +125,10 @@ async def missing_alerts(
 
 
 def _others_of_host(problem: Problem, listed: Mapping[str, Finding]) -> tuple[str, ...]:
+    """Return the other problems for which one alert stands, if a host has lost all adopted entries.
+
+    Alertmanager still gets an alert for each job, with the same `node` label.
+    """
     if not is_of_whole_host(problem):
         return ()
     same = (key for key, it in listed.items() if it.problem.cause == problem.cause)
@@ -218,7 +226,12 @@ def missing_ends(
     *,
     scope: Scope,
 ) -> Iterator[ProblemMessage]:
-    """Yield an event for each received alert that has ended without one, as in a mute."""
+    """Yield an event for each received alert that has ended without one, as in a mute.
+
+    An alert ends when its job leaves the list of problems, even without a success, as when a lost
+    run reconnects. If a lost run turns out to have failed after a later run has done its work, the
+    end follows its `failure` event at once.
+    """
     ended = {
         key: it
         for key, it in scope.entries(INCIDENTS.of(state), state.channels).items()

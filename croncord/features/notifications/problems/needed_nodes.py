@@ -1,4 +1,8 @@
-"""Finds the node alert that explains a job's missed and lost runs."""
+"""Finds the node alert that explains a job's missed and lost runs.
+
+Such runs are only a line in the channel's next message. A node alert never replaces a late alert or
+a deadline alert. If the job's script fails afterward, that is a new problem, which is sent at once.
+"""
 
 from collections.abc import Iterable
 

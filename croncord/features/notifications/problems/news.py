@@ -244,7 +244,11 @@ def while_quiet(row: Reported) -> Reported | None:
 
 
 def during_backlog(row: Reported | None) -> Reported | None:
-    """Return the row while late reports arrive, with which a job's problems come and go."""
+    """Return the row while late reports arrive, with which a job's problems come and go.
+
+    The `lost` events of a host that was cut off are part of its node's outage. The message about
+    the end of that outage omits those that the host has reported since.
+    """
     # The reports replace the silence, but not the failures of an earlier backlog.
     if row and _lacked_node(row) and not row.problem.late_failures:
         return while_quiet(row)

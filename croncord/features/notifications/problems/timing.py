@@ -23,7 +23,11 @@ OUTAGE_WAIT: Final = timedelta(seconds=15)
 NODE_ALERT_WAIT: Final = timedelta(minutes=2)
 """For the alert about a node that has just gone down."""
 RECOVERIES_WAIT: Final = timedelta(hours=1)
-"""For the other jobs that recover after an outage."""
+"""For the other jobs that recover after an outage.
+
+Their recoveries are sent with the last of them, or with the channel's next update or reminder.
+After this time, a recovery causes an update itself.
+"""
 UPDATE_WAIT: Final = timedelta(minutes=1)
 NEWS_INTERVAL: Final = timedelta(minutes=9)
 """News arrives within ten minutes. The last one is for the leader's check and a node's return."""
@@ -33,6 +37,7 @@ REMINDER_INTERVALS: Final = (timedelta(hours=2), timedelta(hours=24))
 SEPARATE_MAX: Final = 3
 """More causes at the same moment share one message."""
 PER_MINUTE_MAX: Final = 10
+"""After this many messages in a minute, further new causes wait for the rest of that minute."""
 _MINUTE: Final = timedelta(minutes=1)
 
 

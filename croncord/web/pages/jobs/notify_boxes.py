@@ -46,7 +46,10 @@ def inherited_by_form(
 def settle_boxes(
     typed: Typed, opened: JobSpec | None, inherited: Mapping[str, Sequence[str]]
 ) -> None:
-    """Set both fields from the submitted boxes. `opened` is the job that the form was opened on."""
+    """Set both fields from the submitted boxes. `opened` is the job that the form was opened on.
+
+    Selecting exactly the inherited entries makes the job follow the defaults again.
+    """
     before = write_fields(opened) if opened else {}
     for name, entries in inherited.items():
         _settle(typed, name, before, entries)
