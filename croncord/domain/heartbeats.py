@@ -65,7 +65,10 @@ def excused_until(
 def expected_pings(
     job: Job, calendars: Mapping[str, Calendar], last_ping: datetime, after: datetime
 ) -> Iterator[ExpectedPing]:
-    """Yield the pings that are due after both times, if none arrives. Raises ScheduleError."""
+    """Yield the pings that are due after both times, if none arrives. Raises ScheduleError.
+
+    The job's calendars, `start_at`, `end_at` and `dst` policy decide which times are expected.
+    """
     spec, after = job.spec, max(last_ping, after)
     if not spec.heartbeat or spec.late_after_seconds is None:
         return
@@ -111,6 +114,7 @@ def _is_slightly_early(timetable: Timetable, ping: datetime, tick: datetime) -> 
     """Whether the ping counts for the later time, because the external clock may be ahead.
 
     It must be much nearer to that time than to the previous one, whose run may have sent it.
+    It can be early by at most one minute, and at most a tenth of the time between the two.
     """
     early = tick - ping
     return early <= _EARLY_MAX and timetable.first_after(tick - 10 * early) == tick

@@ -84,7 +84,11 @@ def no_jobs_error(path: str) -> PlanError:
 def job_files_in(
     paths: Collection[str], path: str, links: Collection[str] = (), exclude: Sequence[str] = ()
 ) -> list[str]:
-    """Select the job files at `path` that are not hidden, and the links, which could hide some."""
+    """Select the job files at `path` that are not hidden, and the links, which could hide some.
+
+    Unless it is excluded, a link fails the commit if it has the suffix of a job file or leads to a
+    directory of the repository.
+    """
     if path in paths:
         return [path]
     prefix = "" if path == "." else f"{path}/"

@@ -54,7 +54,10 @@ class Holds:
         return bool(self._silent_nodes(run))
 
     def is_endless(self, run: Run) -> bool:
-        """Whether the job's calendars allow no start within a year and before its end date."""
+        """Whether the job's calendars allow no start within a year and before its end date.
+
+        Such a run is missed instead of held.
+        """
         allowed = self.allowed_from(run, self._now)
         return allowed is None or (allowed - self._now).days >= DAYS_AHEAD
 

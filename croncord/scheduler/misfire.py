@@ -167,7 +167,11 @@ def starts(misfire: Misfire, lateness: Lateness, runs: Iterable[Run]) -> Iterato
 
 
 class HostCatchUps:
-    """The rules of `misfire.if_host_was_up`, for one plan. See DESIGN.md."""
+    """The rules of `misfire.if_host_was_up`, for one plan. See DESIGN.md.
+
+    The catch-up of a time that was already missed is a second record for that time. A `host_off`
+    record leaves the failure open until a run succeeds.
+    """
 
     def __init__(self, state: ClusterState, facts: PlannerInput, placer: Placer) -> None:
         self._state = state

@@ -75,7 +75,11 @@ def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
 def resumption(
     state: ClusterState, timetable: Timetable, lateness: Lateness
 ) -> JobDecisions | None:
-    """Return the decision that continues a job where it was before its clock was behind, if any."""
+    """Return the decision that continues a job where it was before its clock was behind, if any.
+
+    If the clock was corrected while the daemon was stopped, a job that is not autonomous gets one
+    skipped record with the reason `clock_set_back`.
+    """
     job = timetable.job
     until = processed_until(
         job, lateness.passed_over, done_until=job.decided_until, running_since=lateness.led_since

@@ -69,7 +69,11 @@ def prepare_restore(state: ClusterState, node: str, since: datetime, until: date
 
 
 class ZoneKeeper:
-    """Runs on every member."""
+    """Runs on every member.
+
+    It checks the host for a newer release every minute. Workers supply no rules. An update that
+    changes UTC offsets is audited as `cluster.time-zones`.
+    """
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock) -> None:
         self._name = name

@@ -1,4 +1,10 @@
-"""Corrects next scheduled times that were computed with other time zone rules. Pure."""
+"""Corrects next scheduled times that were computed with other time zone rules. Pure.
+
+A run moves if its old and new time are both in the future, and is not repeated if it has started.
+If only the new time has passed, the run keeps the old one; calendars judge it by the corrected
+clock and can skip it, and an `@at` job runs at once. A series in progress, such as `*/15 6 * * *`,
+finishes by the old rules.
+"""
 
 import heapq
 from contextlib import suppress

@@ -1,4 +1,8 @@
-"""The check of a script, for the editor and for the warnings of a job: static checks and syntax."""
+"""The check of a script, for the editor and for the warnings of a job: static checks and syntax.
+
+It finds syntax errors, a missing or second shebang, and pipes that hide a failure, without running
+the script.
+"""
 
 import asyncio
 import hashlib
@@ -154,7 +158,12 @@ def _verdict(entry: _Unchecked, result: SyntaxResult) -> Verdict:
 
 
 class ScriptWarnings:
-    """The warnings about scripts and variables in one request, whose checks share a deadline."""
+    """The warnings about scripts and variables in one request, whose checks share a deadline.
+
+    The node that responds checks the syntax with its own shells and Python. The warnings appear on the
+    job's page, in the CLI, and in plans, bulk edits and imports. A git source shows them once it has
+    applied the commit.
+    """
 
     def __init__(self, checker: ScriptChecker, caller: str) -> None:
         self._checker = checker

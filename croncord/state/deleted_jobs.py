@@ -52,7 +52,11 @@ def _deletion_of(command: Command) -> str:
 
 
 def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
-    """Give a job that was just stored again its webhooks, results and open failures."""
+    """Give a job that was just stored again its webhooks, results and open failures.
+
+    For the late alert, the deletion counts as a pause. A job that still fails or is late sends its
+    alert again.
+    """
     deleted = state.deleted_jobs.pop(job.id)
     state.unlist_deleted(deleted.job)
     absences = ABSENCES.of(state)

@@ -48,7 +48,10 @@ class PingUrl(NamedTuple):
 
 
 def find_ping_url(state: ClusterState, job_id: str, address_id: str) -> PingUrl | None:
-    """Return a ping URL, or None if it was revoked or its job was deleted."""
+    """Return a ping URL, or None if it was revoked or its job was deleted.
+
+    The cluster then stops waiting for the results of its active runs, as it does after a restore.
+    """
     job = state.jobs.get(job_id)
     address = next((it for it in state.addresses.get(job_id, ()) if it.id == address_id), None)
     return None if job is None or address is None else PingUrl(job, address)
@@ -240,7 +243,10 @@ class _Tracker:
         return row
 
     def check(self, deadlines: Mapping[str, datetime]) -> None:
-        """Send the alerts that are due, and end the runs that have timed out."""
+        """Send the alerts that are due, and end the runs that have timed out.
+
+        The leader checks these limits every 5 seconds.
+        """
         spec, at = self._job.spec, self._command.at
         for before in self._runs.active:
             run = before
@@ -334,7 +340,10 @@ class _Tracker:
 
 
 def _as_late_result(row: Run, timed_out: EndedRun, at: datetime) -> Run:
-    """Return the record of a result that follows its run's timeout, with that run's start and date."""
+    """Return the record of a result that follows its run's timeout, with that run's start and date.
+
+    It is a second record. The one that timed out has no logs.
+    """
     return replace(
         row,
         started_at=min(timed_out.started_at or at, at),

@@ -51,7 +51,10 @@ class UrlCall:
 
 
 def curl_script(call: UrlCall) -> str:
-    """Return a script that logs the response and fails unless it is as expected. Raises Invalid."""
+    """Return a script that logs the response and fails unless it is as expected. Raises Invalid.
+
+    It also fails on a connection error, after the timeout, and if a variable is not set.
+    """
     if errors := [*_request_errors(call), *_response_errors(call)]:
         raise Invalid(errors)
     lines = [

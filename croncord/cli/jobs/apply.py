@@ -77,7 +77,10 @@ async def export_jobs(client: Transport, args: argparse.Namespace) -> None:
 
 
 async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
-    """Print the diff between the files and the cluster, and apply it unless `--dry-run`."""
+    """Print the diff between the files and the cluster, and apply it unless `--dry-run`.
+
+    If another user edits one of the jobs meanwhile, nothing is applied.
+    """
     local = read_jobs(args.file, recursive=args.recursive)
     files, request = local.files, await plan_request(client, local, args)
     plan, is_atomic = await plan_to_apply(client, files, request)

@@ -52,7 +52,10 @@ async def run_jobs(client: Transport, args: argparse.Namespace, request: Json) -
 
 
 async def _leave_downstream_jobs(client: Transport, items: Sequence[Item]) -> set[str]:
-    """Leave jobs to their selected upstream jobs, so that none runs twice. Return the latter."""
+    """Leave jobs to their selected upstream jobs, so that none runs twice. Return the latter.
+
+    With `--no-dependents`, every selected job is started instead.
+    """
     steps = [item for item in items if item.job["after"]]
     if not steps:
         return set()

@@ -107,7 +107,10 @@ def note_warnings(warnings: Iterable[str], job: str = "") -> None:
 
 
 def note_schedules(by_job: Mapping[str, ops.ScheduleSummary | None]) -> None:
-    """Print each description and note once, with its jobs. A single job needs no name: pass ""."""
+    """Print each description and note once, with its jobs. A single job needs no name: pass "".
+
+    Commands that save or plan jobs print them on standard error, for each new or changed schedule.
+    """
     lines: dict[tuple[str, str], list[str]] = {}
     for job, summary in by_job.items():
         if summary is not None:

@@ -184,7 +184,11 @@ class Timetable:
         return times, spec.start_at, spec.end_at, *(it.spec for it in self.calendars)
 
     def after(self, instant: datetime) -> Iterator[datetime]:
-        """Yield the scheduled times strictly after `instant`, in order, within the job's dates."""
+        """Yield the scheduled times strictly after `instant`, in order, within the job's dates.
+
+        A time exactly at `start_at` is yielded. One exactly at `end_at` is not, so it gets no
+        record.
+        """
         spec = self.job.spec
         if spec.start_at is not None:
             instant = max(instant, spec.start_at - _MILLISECOND)

@@ -105,7 +105,11 @@ def has_new_ping_schedule(job: Job, old: Job | None) -> bool:
 def timer_after_job_change(
     job: Job, old: Job | None, alert_state: AlertState, at: datetime
 ) -> AlertState:
-    """Start, stop or continue the timer of a job that was saved, paused or resumed."""
+    """Start, stop or continue the timer of a job that was saved, paused or resumed.
+
+    Raising or removing the limit ends the alert. After a new schedule or time zone, a heartbeat job
+    needs no pings for its past times, but one that is late stays late until its next success.
+    """
     if job.spec.late_after_seconds is None:
         return replace(alert_state, since=None, is_late=False, timer=None)
     if alert_state.since is None:
@@ -134,7 +138,10 @@ def rewound(alert_state: AlertState, at: datetime) -> AlertState:
 
 
 def after_clock_return(alert_state: AlertState, at: datetime) -> AlertState | None:
-    """Correct a timer that counts from a clock in the past, if the clock has returned since."""
+    """Correct a timer that counts from a clock in the past, if the clock has returned since.
+
+    It counts from the last success before the boot, or restarts if the job succeeded meanwhile.
+    """
     start, timer = timer_start(alert_state), timer_of(alert_state)
     if alert_state.set_back is None or alert_state.since is None or start is None:
         return None

@@ -47,6 +47,8 @@ def _expects_no_content(request: web.Request, event: str) -> bool:
     """Return whether earlier releases accepted the request, and responded with 204.
 
     Healthchecks clients need 200.
+    For existing scripts, 204 remains for a POST without a query or trailing slash to the ping URL
+    itself, `/start`, `/success`, `/failure` or `/0` to `/255`.
     """
     is_plain = not any(request.query.values()) and not request.path.endswith("/")
     return request.method == "POST" and is_plain and bool(_RELEASED_EVENTS.fullmatch(event))

@@ -66,7 +66,11 @@ class Address:
         return f".{self.host.lower()}".endswith(".bitbucket.org")
 
     def https_user(self, password: str) -> str:
-        """Return the URL's user name, or the one that the host expects with this token."""
+        """Return the URL's user name, or the one that the host expects with this token.
+
+        That is `x-access-token`, except on Bitbucket Cloud: `x-token-auth`, or
+        `x-bitbucket-api-token-auth` with an API token.
+        """
         if self.user:
             return self.user
         if not self.is_bitbucket_cloud:

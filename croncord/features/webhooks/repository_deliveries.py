@@ -50,7 +50,10 @@ def sender_of(request: web.Request) -> Forge | None:
 
 
 async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Delivery:
-    """Authenticate and parse a delivery. Raises Forbidden, Malformed, TooLarge."""
+    """Authenticate and parse a delivery. Raises Forbidden, Malformed, TooLarge.
+
+    A wrong `X-Hub-Signature-256` or `X-Gitlab-Token` gets status 403, and too large a payload 413.
+    """
     headers = request.headers
     if sender == "gitlab":
         _authenticate(request, sender, secret)  # unlike GitHub's, needs no body

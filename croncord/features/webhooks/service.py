@@ -104,6 +104,8 @@ class WebhookService:
         """Create a webhook or ping URL. Only this response contains its `url` and `secret`.
 
         `site` is the base URL.
+        A ping URL also needs the permission to edit, because a ping records a result and starts
+        downstream jobs.
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         wanted = read_fields(ops.NewJobAddress, fields)
@@ -243,7 +245,10 @@ class WebhookService:
         payload: InputFile,
         idempotency_key: str,
     ) -> Started:
-        """Start the webhook's job for an authenticated GitHub or GitLab event."""
+        """Start the webhook's job for an authenticated GitHub or GitLab event.
+
+        A delivery gets status 409 if the job's queue is full.
+        """
         await self._limits.admit(webhook.job_id, webhook.address)
         wants_payload = any(it.name == PAYLOAD_PARAMETER for it in webhook.parameters)
         with handling_repetition():

@@ -1,6 +1,8 @@
 """When this host was off, from the start of PID 1 and the host's own records of earlier boots.
 
 After a power failure, a boot ends with its last record.
+The last seven earlier boots come from the persistent journal and wtmp; any other time counts as
+off. A suspended host counts as up.
 """
 
 import logging

@@ -1,6 +1,7 @@
 """The shim's capture of a script's stdout and stderr, size-limited and safe on a full disk.
 
 Imported by the shim: standard library and `croncord.protocol.log_frames` only.
+Stdout and stderr are separate pipes, so the order of lines is kept only within each stream.
 """
 
 import os

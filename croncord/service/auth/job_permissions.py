@@ -53,7 +53,10 @@ def require_definition(
 
 
 def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
-    """Raise Forbidden unless the caller's grants allow the job's tags, Unix user and nodes."""
+    """Raise Forbidden unless the caller's grants allow the job's tags, Unix user and nodes.
+
+    Converting a job to or from a heartbeat job needs a grant for the version with the script.
+    """
     caller.require_define(spec)
     if not (spec.heartbeat or caller.is_granted_user(spec)):
         _reject_daemon_user(cluster, caller, spec)

@@ -235,7 +235,11 @@ class JobIdentities:
 
 
 def belongs_to_same_team(source: Source, old: JobSpec, new: JobSpec) -> bool:
-    """Whether replacing a job with a definition of the source takes nothing from another team."""
+    """Whether replacing a job with a definition of the source takes nothing from another team.
+
+    A job seems to be another team's if it has a tag that neither the definition nor the source has.
+    For a source without tags, so does one with another script and another owner or Unix user.
+    """
     if not {*new.tags, *source.spec.tags}.issuperset(old.tags):
         return False
     is_same_holder = old.user == new.user and old.owner in ("", new.owner)

@@ -158,6 +158,7 @@ class SourceRules:
             )
 
     def _stays_drifted(self, owned: KnownJob, spec: JobSpec) -> bool:
+        """Keep an override, even a deletion, until the job changes in git or a sync has `--reset`."""
         if owned.job_id in ADOPTIONS.of(self._state):  # the override itself may have changed it
             spec = replace(spec, autonomous=owned.spec.autonomous)
         is_same = is_same_definition(owned.spec, spec) and owned.record.paused == spec.paused

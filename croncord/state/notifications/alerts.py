@@ -226,7 +226,10 @@ def _is_held_back(state: ClusterState, job: Job, failed: Run) -> bool:
 
 
 def _count_of_work(state: ClusterState, job: Job, failed: Run) -> int:
-    """Count the runs of the same work since its last success; for a group, of its worst member."""
+    """Count the runs of the same work since its last success; for a group, of its worst member.
+
+    Failed and missed runs count. A success with other parameters does not reset the count.
+    """
     if job.spec.notify.after_failures == 1:  # spares most jobs the search
         return 1
     table = state.failures

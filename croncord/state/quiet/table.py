@@ -26,7 +26,11 @@ def pause_details(state: ClusterState, key: str) -> PauseDetails:
 
 
 def set_pause_details(state: ClusterState, key: str, until: datetime | None, note: str) -> None:
-    """Replace the end time. Without a new note, the earlier one stays."""
+    """Replace the end time. Without a new note, the earlier one stays.
+
+    Pausing again without an end time makes the pause last until a resume. Editing other fields, or
+    deleting and restoring the job, keeps the end time.
+    """
     details = PauseDetails(until=until, note=note or pause_details(state, key).note)
     if details == _NONE:
         clear_pause_details(state, key)

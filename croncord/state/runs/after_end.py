@@ -4,6 +4,10 @@
 Such a job has no `next_due` while a scheduled run is active, during a pause, and after `end_at`.
 Every command that changes one of these calls this module, which derives it from `last_ended_at`.
 If a calendar blocks that time, the leader records one skipped run and sets the next allowed time.
+A skipped, missed or lost run starts the delay when it is recorded. After an outage, the misfire
+policy applies to the one overdue run. A changed delay counts from the last end. A pause records no
+skipped runs. After a pause of the cluster, or of a job with an `approver`, the delay still has to
+pass. It starts again if the clock is set back or a restore drops the run.
 """
 
 from datetime import datetime

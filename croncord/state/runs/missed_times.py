@@ -1,5 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The missed times that jobs with `misfire.if_host_was_up` have not caught up on yet."""
+"""The missed times that jobs with `misfire.if_host_was_up` have not caught up on yet.
+
+A pause drops them if the next run becomes due, or the node returns, while it lasts. Canceling the
+waiting run or restoring a backup drops them too. A `lost` run may have started, so it is not caught
+up.
+"""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,11 @@
-"""Finds the pings that late heartbeat jobs have missed, so that their history shows the gap."""
+"""Finds the pings that late heartbeat jobs have missed, so that their history shows the gap.
+
+A ping is missed when its grace time ends; a job with a period misses one per period. The records
+appear in the daily results, but open no failure, start no downstream job and do not affect
+`wait_for`. A reported success or failure counts for all earlier times that are still within their
+grace time. After a long outage, about the last 100 are recorded, and the earlier days are marked as
+incomplete.
+"""
 
 import logging
 from collections.abc import Iterator
