@@ -631,6 +631,7 @@ class Daemon(BackgroundTasks):
             log.warning("could not transfer leadership: %s", error)
 
     def _on_signal(self) -> None:
+        """Begin the shutdown. A second signal has no effect."""
         if not self._is_serving:
             self._end(0)
         elif not self._services.cluster.is_stopping and not self.over.done():

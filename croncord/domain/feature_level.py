@@ -31,7 +31,10 @@ FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "
 
 @unique
 class Rule(Enum):
-    """A behavior that starts at a feature level. Never change the level of a released rule."""
+    """A behavior that starts at a feature level. Never change the level of a released rule.
+
+    A comment above a rule says what users see while the cluster is BELOW that rule's feature level.
+    """
 
     LEVEL_MARKS = 2, "The Raft journal and handshake carry the feature level"
     NODES_REPORT_LEVEL = 2, "Nodes report their feature level and boot ID"
@@ -134,20 +137,27 @@ class Rule(Enum):
     START_TIME_ZONES = 5, "Every member reads a start time in the time zone that its form names"
     LATE_RETRIES = 6, "A lost run gets its retries if its node reports a failure later"
     OWED_STEP_ALERTS = 6, "A step that was skipped for a loss alerts if that run has succeeded"
+    # A pending run that no node can take is `missed`, even if an edit gives its job a node.
     REQUEUE_RUNS = 6, "A run without a usable node follows an edit, and frees its locks and turn"
+    # After an outage, a job records all its missed runs before its current runs start.
     RECORD_BACKLOG = 6, "After an outage, runs start before the missed times get their records"
     REPLACED_STEPS = 6, "A repaired step closes its failures for an earlier list or upstream node"
+    # A second backfill that finds nothing to do closes the failures of the first.
     IDLE_REPETITIONS = 6, "A failure stays open if a run for its time or date finds nothing to do"
     LATE_JOIN_IDS = 6, "A join that a late result starts does not reuse the ID of an earlier step"
     UNIQUE_RERUN_IDS = 6, "A rerun cannot take the ID of a run that the state still holds"
     BACKFILL_JOINS = 6, "A join after a step that was not needed still belongs to its backfill"
+    # All channels get events, whatever their style.
     PROBLEM_REPORTS = 6, "Email and chat report changes of problems, and every alert gets its end"
     TIMED_PAUSES = 6, "Every member reads the end time and the note of a pause request"
     LASTING_ACKNOWLEDGMENTS = 6, "An acknowledgment lasts while the same work fails in the same way"
     JOB_ID_IN_ETAG = 6, "ETags include the job's ID, which every member accepts"
+    # Each member uses its included time zone database. A leader of 0.6.0 or later repeats no run.
     SHARED_ZONE_RULES = 6, "All members use the newest time zone rules that one of them has"
     IDLE_ADOPTED_JOBS = 6, "An adopted job that has nothing to do stays failed if its script failed"
+    # An adopted entry counts as changed only if it was restored or replaced by a similar line.
     HOST_CHANGES = 6, "An adoption records its host's state, and any change of it is a problem"
+    # A run that the node skips after `discover release --local` is shown as `killed`.
     NODES_SKIP_RUNS = 6, "A run that its node leaves to cron or systemd is skipped, not killed"
     WHOLE_LOG_UPLOADS = 6, "Every member accepts a worker's small log in one request"
     AUTONOMOUS_JOBS = 6, "A node starts the jobs that are delegated to it without the cluster"
@@ -160,6 +170,7 @@ class Rule(Enum):
     DELEGATED_VERSIONS = 7, "A reported run has a job version that was delegated to its node"
     RETURNING_HOSTS = 7, "A node that joins again reports the runs of its former delegations"
     EARLY_REPORTS = 7, "A run that a wrong clock has started early is recorded at once"
+    # A worker that has lost an autonomous job can leave any number of times to the job's new node.
     ONE_RETURNED_TIME = 7, "A recalled node can leave only one catch-up to the leader"
     QUEUED_BEFORE_MOVE = 7, "A job is not delegated while a run is queued for another node"
     RECONNECTED_ATTEMPTS = 7, "A run records which of its attempts has reconnected"
@@ -168,6 +179,7 @@ class Rule(Enum):
     VARIABLES_KEEP_USER = 7, "A run with a limited requester's variables does not get another user"
     ACKNOWLEDGED_WORK_STAYS = 7, "An acknowledged failure stays open if a schedule repeats its work"
     LATENESS_LASTS = 7, "A pause or a restore neither ends lateness nor restarts its timer"
+    # A failure that is held back alerts after the upgrade, with the next one that reaches the count.
     FAILURES_OF_SAME_WORK = 7, "`notify.after_failures` counts the failures of the same work"
     LASTING_CHECKS = 7, "A health check that keeps failing is an open problem"
     AWAITED_NODES = 7, "A node that a restore or recovery has dropped can be removed"
@@ -176,17 +188,23 @@ class Rule(Enum):
     OPSGENIE_EXPIRY = 7, "A channel that ends with Opsgenie is an open problem"
     KEEP_ALIVE = 7, "An idle Teams channel gets a message every eight weeks"
     CAUSES_FROM_RUNS = 7, "An acknowledged failure without a stored cause has that of its run"
+    # Missed alerts are not derived, and a channel whose URL, key, recipients or command is changed
+    # does not get the open problems again.
     DERIVED_ALERTS = 7, "The leader sends an event channel the open alerts that it lacks"
+    # An alert about a dropped run does not always have an open failure to acknowledge.
     LISTED_ALERTS = 7, "Each skip that alerts opens a failure, and alerts end with the failures"
     PROMPT_RETRIES = 7, "A rejected notification is tried again within eight minutes"
     UNSENT_PROVES_NOTHING = (
         7,
         "A notification that needs no request does not end a channel's errors",
     )
+    # A full queue drops its oldest notification, and a backlog is no open problem. The delivery
+    # history lists a notification that was only counted as `delivered`, with the reason as response.
     ALERTS_FIRST = 7, "Routine notifications never displace an alert from the queue"
     LOST_RUNS_LACK_DURATION = 7, "A lost run does not count as running until its loss was noticed"
     JITTER_BEFORE_END = 7, "Jitter does not move a start past `end_at`"
     SKIPS_OUTLAST_EARLIER_RUNS = 7, "The alert for repeated skips lasts until a later run succeeds"
+    # A message about late reports has only the last result.
     LATE_RESULTS = 7, "A late notification has the distinct outputs and errors of its runs"
     MISSING_ENTRIES = 7, "A host that lacks all of its adopted entries causes one alert"
     SCHEDULE_SUMMARIES = 7, "Every member accepts a job that still has its `schedule_summary`"

@@ -9,6 +9,8 @@ imagePullSecrets: []  # names of Secrets
 shutdownWaitSeconds: 300
 
 # Node settings for members and workers, by their names in a configuration file. Example: {log_format: json}
+# The chart does not check the names. With an unknown one, the first restarted pod exits with status 78, and the
+# rollout stops there.
 settings:
   discovery: "off"  # a pod has no cron jobs to adopt
 
@@ -34,7 +36,7 @@ tls:
   existingSecret: ""
 
 members:
-  replicas: 3  # 1, 3 or 5
+  replicas: 3  # 1, 3 or 5; a disruption budget lets Kubernetes evict only one at a time
   storage:  # Kubernetes does not allow changes after the installation
     size: 10Gi
     className: ""  # empty for the default class
@@ -56,6 +58,7 @@ members:
   podLabels: {}
 
 # The pod that runs before each upgrade has the members' podLabels and podAnnotations, and these override them.
+# It omits those that ask for a sidecar: names that contain `inject`, istio.io/rev and dapr.io/enabled.
 # Use them to disable an injected sidecar that never exits. Example: {sidecar.istio.io/inject: "false"}
 hook:
   podAnnotations: {}

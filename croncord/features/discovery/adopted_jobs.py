@@ -235,7 +235,7 @@ def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]
     if now.target.nodes != wanted.target.nodes or now.container.image:
         return _EXECUTION
     if entry.kind == "timer":
-        # The service would get neither the secrets nor the edits.
+        # The job keeps its translated script: the service would get no secrets, parameters or edits.
         is_own = now.secrets or now.parameters or any(is_edited(now, it) for it in TRANSLATED)
         return _EXECUTION if is_own and is_translated(now) else ()
     if now.secrets:
@@ -244,7 +244,10 @@ def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]
 
 
 def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -> dict[str, str]:
-    """Apply the host's changes to edited variables. `settings` are those at the adoption."""
+    """Apply the host's changes to edited variables. `settings` are those at the adoption.
+
+    The copies of the host's variables that 0.5.0 made are dropped, unless one was edited.
+    """
     merged, copied = dict(now.environment), copied_variables(now)
     own = {name: it for name, it in merged.items() if name in {*settings, "SHELL", "PATH"}}
     # Only one digest of all values is stored. It shows that no copied one was edited.

@@ -1,4 +1,8 @@
-"""Lists the entries of the nodes, and starts adoptions and releases. Only for admins."""
+"""Lists the entries of the nodes, and starts adoptions and releases. Only for admins.
+
+During an upgrade, the list covers the nodes that run 0.5.0 or later. An adoption that an upgrade
+interrupts either finishes, or fails and leaves the entry to its host.
+"""
 
 import asyncio
 import secrets

@@ -44,6 +44,7 @@ def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
     if record.by not in _NOT_BY_A_USER or record.name in state.nodes:
         return False
     # Older releases could not remove such a node, so an old restore has left some that are long gone.
+    # After a restore more than a day before the upgrade, only nodes with autonomous jobs count.
     upgraded_at = CHECKED_SINCE.of(state).get("")
     is_old = upgraded_at is not None and record.at < upgraded_at - _UPGRADE_WITHIN
     return not is_old or bool(state.delegations.of_node(record.name))

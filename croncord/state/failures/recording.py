@@ -365,7 +365,10 @@ def _is_untested(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
 
 
 def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
-    """Whether a success hides that it did not try the failed command or item."""
+    """Whether a success hides that it did not try the failed command or item.
+
+    If the script of an adopted job failed, only a run that does work closes the failure.
+    """
     if _is_untested(state, result, failure):
         return True
     # A group with tolerated failures is a warning too, and does not say what its members found.
@@ -563,7 +566,10 @@ def start_from_results(state: ClusterState, at: datetime) -> None:
 
 
 def list_alerted_skips(state: ClusterState, at: datetime) -> None:
-    """Give the open alerts their failures, when the cluster reaches `Rule.LISTED_ALERTS`."""
+    """Give the open alerts their failures, when the cluster reaches `Rule.LISTED_ALERTS`.
+
+    Pagers get no new alert for such a skipped step, but a chat may be notified once more.
+    """
     for job_id in sorted(state.watches):
         job = state.jobs.get(job_id)
         has_alert = "missed" in state.watches[job_id].trouble.values()

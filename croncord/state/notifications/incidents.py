@@ -53,7 +53,10 @@ _MAYBE_WITHHELD = "muted"
 
 
 def incident_cluster_id(state: ClusterState) -> str:
-    """Return the ID in the keys of incidents. A restore keeps it, so that they can be closed."""
+    """Return the ID in the keys of incidents. A restore keeps it, so that they can be closed.
+
+    Below feature level 6, a restore changes the keys in PagerDuty and Opsgenie.
+    """
     return FIRST_CLUSTER_ID.of(state).get("", state.cluster_id)
 
 
@@ -188,7 +191,11 @@ def _alerted_since(
 
 
 def start_from_alerts(state: ClusterState, at: datetime) -> None:
-    """Take the open alerts as received, just before the cluster reaches `Rule.PROBLEM_REPORTS`."""
+    """Take the open alerts as received, just before the cluster reaches `Rule.PROBLEM_REPORTS`.
+
+    They are not sent again, and their ends go only to the channels that are on their route now.
+    A job that had paused itself is announced once.
+    """
     rule, alerts = state.notify_rule, [*standing_alerts(state, at)]
     for job_id, alert_state in [*state.watches.items()]:
         store_alert_state(

@@ -106,7 +106,10 @@ spec:
   automountServiceAccountToken: {{ or $values.serviceAccount.mountToken (contains "\nvault_kubernetes_role = " .configFile) }}
   terminationGracePeriodSeconds: {{ include "croncord.shutdownWait" . | add 45 }}
   {{- if .isMember }}
-  {{- /* A ConfigMap and not a value, because a rollout does not proceed while no member is ready. */}}
+  {{- /*
+  The init container ends at once, unless this ConfigMap has a `reason`. Helm does not manage it: it is not a value,
+  because a rollout does not proceed while no member is ready.
+  */}}
   {{- $switch := printf "%s-maintenance" (include "croncord.name" .root) }}
   initContainers:
     - name: maintenance

@@ -1,6 +1,7 @@
 {{- /*
 Runs before every upgrade and rollback, because a rollback uses the hooks that were rendered for its target. The
-ConfigMap still has the old peer list then. If no member leaves, the command ends without contacting the cluster.
+ConfigMap still has the old peer list then. If no member leaves, the command ends without contacting the cluster,
+so an upgrade can repair a broken release. It needs no API token and no access to the Kubernetes API.
 Argo CD also runs it before the first installation, when neither the ConfigMap nor the service account exists.
 */}}
 {{- $name := include "croncord.name" . }}

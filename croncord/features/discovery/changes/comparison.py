@@ -264,7 +264,12 @@ def _settings(entry: Entry) -> dict[str, str]:
 
 
 def _settings_of_job(spec: JobSpec, entry: Entry) -> dict[str, str]:
-    """Reconstruct the settings at an adoption that stored none. Unknown ones count as unchanged."""
+    """Reconstruct the settings at an adoption that stored none. Unknown ones count as unchanged.
+
+    Changes from before the upgrade to 0.6.0 are therefore reported too. The exceptions are cron's
+    own variables such as `MAILTO`, the variables of a job whose own were edited, a timer's settings
+    other than its schedule, and a similar line beside the disabled one.
+    """
     settings, imported = _settings(entry), spec.origin.imported
     if entry.kind == "timer":
         return settings

@@ -21,7 +21,7 @@ croncord_install_git: false   # install git and ssh on members; git sources need
 croncord_hold_level: ""
 
 # Any setting of `croncord serve`, for example {output_bytes: 20000000000}. It overrides the variables below.
-# null deletes a setting.
+# null deletes a setting. If a node rejects a setting, it keeps its files, and the playbook stops before the next node.
 croncord_settings: {}
 
 # Cluster. croncord_kept describes a node that the role did not set up: it keeps its name and addresses.
@@ -45,7 +45,7 @@ croncord_log_format: null     # text or json
 croncord_log_audit_entries: null   # true: members write each audit log entry to the journal as a JSON line
 
 # Secrets. Set the cluster secret and the first admin token from a vault, or leave them empty: a new cluster then
-# gets generated ones.
+# gets generated ones. A rotation of the secret does not restart the workers that have their own key.
 croncord_secret: ""
 croncord_accept_secret: null  # second cluster secret that the node accepts during a secret rotation
 croncord_bootstrap_token: ""
@@ -59,13 +59,15 @@ croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/cronc
 croncord_oidc: {}
 croncord_oidc_client_secret: null  # store this in a vault
 
-# Container jobs.
+# Container jobs. If you turn the runtime off, Podman, its images and lingering stay. End the lingering with
+# `loginctl disable-linger USER`.
 croncord_container_runtime: null  # none, podman or docker
 croncord_container_volumes: null  # host paths and named volumes that jobs may mount, for example ["/srv/in:ro", uploads]
 croncord_container_networks: null  # named networks that jobs may join, for example [shop_default]
 croncord_install_podman: false    # install Podman on the hosts whose runtime is podman
 
 # External secrets from Vault or OpenBao. Set a token, or a role ID and a secret ID.
+# A new token, secret ID or CA certificate needs no restart. If you unset one, the role deletes its file.
 croncord_vault_address: null       # for example https://vault.example.com:8200
 croncord_vault_namespace: null
 croncord_vault_ca_cert: null       # CA certificate (PEM) of the server; if empty, the system's CAs are used
@@ -99,7 +101,8 @@ croncord_tls_ca_cert: ""      # CA certificate (PEM) from a vault, used instead 
 croncord_tls_ca_key: ""       # private key (PEM) of that CA
 croncord_tls_hosts: null      # additional host names and IP addresses for this host's certificate
 croncord_tls_days: 397        # validity of a certificate that the role issues
-croncord_tls_renew_days: 30   # renew such a certificate if it expires within this many days
+croncord_tls_renew_days: 30   # renew such a certificate if it expires within this many days, or its names change;
+                              # the node needs no restart
 
 # systemd service.
 # The service user: by default the present one, and root on a new host. A missing user is created.
@@ -121,7 +124,8 @@ croncord_force: false         # restart or remove nodes even if the cluster woul
 croncord_drain_seconds: 300   # remove.yml: how long to wait for a node's active runs to finish
 croncord_remove_data: false   # remove.yml: also delete data, configuration, secrets and the system user
 
-# backup.yml
+# backup.yml. A restore leaves automatic backups and the files of jobs in place. If it saves a new admin token, it
+# keeps the earlier files as croncord-admin.token.*.
 croncord_backup_ledger: true  # include the run history and the audit log
 croncord_backup_output: false  # include the logs of runs
 # Directory on the control node where the backup is saved. A backup contains password hashes and every script.

@@ -260,7 +260,9 @@ def _software(module: AnsibleModule) -> dict[str, Any]:
 def release_home(module: AnsibleModule, homes: list[Path]) -> tuple[Path, bool]:
     """Return the directory for the wanted release, and whether the release runs there.
 
-    A release is rebuilt beside its earlier builds, because a running node may still use them.
+    A release counts as installed only if its `croncord` command runs, with `croncord_python` if
+    that is set. Otherwise a package is reinstalled, and a virtual environment is built again in
+    RELEASE-buildN, beside its earlier builds, because a running node may still use them.
     """
     if module.params["is_packaged"]:
         return _PACKAGE_HOME, _runs(module, _PACKAGE_HOME)

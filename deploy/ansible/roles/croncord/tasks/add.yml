@@ -16,6 +16,8 @@
     msg: "{{ croncord_created.stderr or croncord_created.msg }}"
   when: croncord_created.rc | default(0) != 0
 
+# A member that has lost its Raft data never creates a new cluster: it copies the data from the others. If they have no
+# quorum, this fails with the node's recovery instructions.
 - name: Wait for the members that were not ready
   croncord_ready:
     data_dir: "{{ croncord_data_dir }}"
