@@ -138,6 +138,8 @@ ADVICE: Final = {
     "backup. To create one now, run `croncord cluster backup FILE`.",
     "job copy *, job clone *, job duplicate *": "Run `croncord job export NAME > job.toml`, change the name "
     "in the file, and run `croncord job apply -f job.toml`.",
+    "alert* add *--job*, notif* add *--job*, channel* add *--job*": "Create a channel, as with "
+    "`croncord notification set-channel ops webhook`. Then run `croncord job edit NAME --add-notify-channel ops`.",
     "secret get *, secret show *": "A secret's value cannot be read back. "
     "`croncord secret list` shows the names.",
 }

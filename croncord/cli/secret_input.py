@@ -12,7 +12,12 @@ def read_line(prompt: str) -> str:
     """Read from a hidden prompt, or else one line of standard input. Raises ConfigError."""
     with interruptible():
         if not sys.stdin.isatty():
-            return sys.stdin.readline().rstrip("\r\n")
+            if line := sys.stdin.readline():
+                return line.rstrip("\r\n")
+            raise ConfigError(
+                f"standard input has no {prompt.rstrip(': ').lower()}",
+                hint="Run the command in a terminal to get a prompt, or pipe the value into it.",
+            )
         try:
             return getpass.getpass(prompt)
         except EOFError:

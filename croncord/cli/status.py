@@ -1,7 +1,8 @@
 """`croncord status`: what is wrong, what is running and which nodes are up, on one screen."""
 
 import argparse
-from collections.abc import Iterator, Sequence
+import textwrap
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final, Literal
 
@@ -28,7 +29,9 @@ _ITEMS_READ: Final = 100
 _CAUSES_SHOWN: Final = 4
 _RUNS_SHOWN: Final = 3
 _NODES_SHOWN: Final = 8
+_TEXT_COLUMNS: Final = 100
 _ERROR_COLUMNS: Final = 150
+_MAY_HAVE_ENDED: Final = "; that node is down, so the run may have ended"
 _COLOURS: Final = {"ok": "green", "warning": "yellow", "bad": "red"}
 
 
@@ -58,31 +61,32 @@ async def _show_status(client: Transport, args: argparse.Namespace) -> int:
         print_json({"cluster": reply.json, **lists})
     else:
         _print_heading(cluster)
-        for line in (*_problem_lines(problems.value), *_check_lines(checks)):
-            echo(fmt.printable(line))
-        echo()
-        for line in (*_run_lines(running.value, queued.value), "", *_node_lines(cluster)):
-            echo(fmt.printable(line))
+        _print([*_check_lines(checks), *_problem_lines(cluster, problems.value), ""])
+        _print([*_run_lines(cluster, running.value, queued.value), "", *_node_lines(cluster)])
     if not has_leader(cluster):
         return NoLeader.exit_code
     has_open_problem = any(not it.acknowledged_at for it in problems.value)
     return 1 if has_open_problem or any(it.verdict == "bad" for it in checks) else 0
 
 
+def _print(lines: Iterable[str]) -> None:
+    for line in lines:
+        echo(fmt.printable(line))
+
+
 def _print_heading(cluster: ClusterView) -> None:
     health = health_of(cluster)
     echo(paint(fmt.printable(health.title), _COLOURS[health.verdict]))
     if not has_leader(cluster):
-        for line in _check_lines([it for it in health.checks if it.check == "quorum"]):
-            echo(fmt.printable(line))
+        _print(_check_lines([it for it in health.checks if it.check == "quorum"]))
     if cluster.paused:
         echo("  No scheduled runs start while the cluster is paused.")
         echo("    -> croncord cluster resume")
     if not cluster.jobs and has_leader(cluster):
-        echo("  There are no jobs yet. To create one, see `croncord job create --help`.")
+        echo("  There are no jobs to show. To create one, see `croncord job create --help`.")
 
 
-def _problem_lines(problems: Sequence[OpenProblem]) -> Iterator[str]:
+def _problem_lines(cluster: ClusterView, problems: Sequence[OpenProblem]) -> Iterator[str]:
     """Describe the first causes of the unacknowledged problems, and count the rest."""
     needing_attention = [it for it in problems if not it.acknowledged_at]
     keys = {it.key for it in needing_attention}
@@ -92,6 +96,10 @@ def _problem_lines(problems: Sequence[OpenProblem]) -> Iterator[str]:
             # Jobs that fail with one error share their lines.
             cause = (it.summary, it.detail) if it.kind == "failure" else (it.key, "")
             causes.setdefault(cause, []).append(it)
+    # Below a heading such as "n2 is down", other problems would read like its consequences.
+    has_other_cause = any(group[0].kind != "nodes" for group in causes.values())
+    if has_other_cause and cluster.problems_title not in ("", health_of(cluster).title):
+        yield from ("", cluster.problems_title)
     for group in [*causes.values()][:_CAUSES_SHOWN]:
         affected = sorted({it.name for it in needing_attention if it.caused_by == group[0].key})
         yield from _cause_lines(group, affected)
@@ -110,28 +118,39 @@ def _cause_lines(group: Sequence[OpenProblem], affected: Sequence[str]) -> Itera
         yield f"    {fmt.clip(first.detail, _ERROR_COLUMNS)}"
     if affected:
         yield f"    This affects {named(affected)}."
-    if len(group) > 1:
-        yield "    -> croncord failure list"
-    elif first.advice:
-        yield f"    -> {first.advice}"
+    if first.advice:
+        yield f"    -> {first.advice}" + ("   # and likewise for the others" if group[1:] else "")
 
 
 def _check_lines(checks: Sequence[HealthCheck]) -> Iterator[str]:
     for it in checks[:_CAUSES_SHOWN]:
-        yield f"  {it.message}"
-        if it.advice:
-            yield f"    -> {it.advice}"
+        yield from _wrapped("  ", it.message)
+        yield from _wrapped("    -> ", it.advice)
     if checks[_CAUSES_SHOWN:]:
         yield "  For the other checks: croncord doctor"
 
 
-def _run_lines(running: Sequence[RunView], queued: Sequence[RunView]) -> Iterator[str]:
+def _wrapped(prefix: str, text: str) -> list[str]:
+    return textwrap.wrap(
+        text,
+        _TEXT_COLUMNS,
+        initial_indent=prefix,
+        subsequent_indent=" " * len(prefix),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def _run_lines(
+    cluster: ClusterView, running: Sequence[RunView], queued: Sequence[RunView]
+) -> Iterator[str]:
     now = datetime.now(UTC)
+    down = {it.name for it in cluster.nodes if it.state == "down"}
     yield f"{_count(running)} running" if running else "Nothing is running"
     for it in running[:_RUNS_SHOWN]:
         started = f", started {fmt.relative(it.claimed_at, now)}" if it.claimed_at else ""
         place = f" on {it.node}" if it.node else ""
-        yield f"  {fmt.cell(it.job)}{place}{started}"
+        yield f"  {fmt.cell(it.job)}{place}{started}" + (_MAY_HAVE_ENDED if it.node in down else "")
     if running[_RUNS_SHOWN:]:
         yield "  For the others: croncord run list --state running"
     if queued:

@@ -78,17 +78,22 @@ def test_a_stopped_follower_is_reported_at_once_by_every_interface(reused_fleet)
     stopped, asked = reused_fleet.followers()
     wait_told(asked, "^Healthy: ")
     wait_for(lambda: apis(asked) == (200, "ok", "1"), what="readiness and metrics to agree")
+    asked.post("/api/v1/jobs", {"name": "slow", "script": "sleep 600"})
+    asked.post("/api/v1/jobs/slow/run", {"node": stopped.name})
+    wait_for(lambda: asked.get("/api/v1/runs?state=running")["items"], what="the run")
     assert stopped.stop() == 0
     status, out = croncord(asked, "cluster", "status")  # who upgrades by hand asks right now
     assert (status, out.partition(":")[0]) == (0, f"{stopped.name} is down")
     assert "cannot tolerate a node failure" in out
     status, out = croncord(asked, "status")
     assert (status, out.partition("\n")[0]) == (1, f"{stopped.name} is down")
+    assert re.search(rf"slow on {stopped.name}, .*that node is down", out)
     assert out.endswith(f"\n  down: {stopped.name}\n")
     assert apis(asked) == (200, "bad", "0")
     assert re.search(rf"\n(?!ok)\w+ +nodes +{stopped.name}\b", croncord(asked, "doctor")[1])
     assert asked.call("GET", "/nodes").body.count(b"Down, last seen") == 1
     stopped.start()
+    assert croncord(asked, "job", "delete", "slow", "--kill")[0] == 0
     wait_told(asked, "Healthy: ")
 
 

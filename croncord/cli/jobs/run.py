@@ -90,9 +90,11 @@ async def show_why(client: Transport, args: argparse.Namespace) -> None:
 
 
 def _error(explanation: ops.WhyAnswer) -> str:
-    """Return the error of the first run that has failed, unless the summary states it."""
+    """Return the first error that no rerun has repaired, unless the summary states it."""
+    repaired = {(it.target, it.item) for it in explanation.runs if it.state == RunState.SUCCEEDED}
     for run in explanation.runs:
-        if run.state in FAILURE_STATES and run.error and run.error not in explanation.summary:
+        is_failing = run.state in FAILURE_STATES and (run.target, run.item) not in repaired
+        if is_failing and run.error and run.error not in explanation.summary:
             return f"Error on {run.node}: {run.error}" if run.node else f"Error: {run.error}"
     return ""
 

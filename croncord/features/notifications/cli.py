@@ -20,6 +20,7 @@ from croncord.features.notifications.doctor import warn_of_alert_gaps
 from croncord.operations import ReadInput
 
 _STATES = ("pending", "delivered", "dropped")
+_NO_URL_HINT = "Enter it at the prompt in a terminal, or pass --file FILE or --address URL."
 _URL_HINT = (
     "To set the channel's URL, omit --url and enter it at the prompt of `notification set-channel`, "
     "or use --file. If the URL is not secret, you can use --address."
@@ -76,7 +77,8 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         example=(
             "croncord notification set-channel ops-chat slack --default\n"
             "croncord notification set-channel oncall pagerduty --key-file pagerduty.key\n"
-            "croncord notification set-channel ops-mail email --to ops@example.com"
+            "croncord notification set-channel ops-mail email --to ops@example.com\n"
+            "croncord job edit backup --add-notify-channel oncall   # use a channel for one job"
         ),
     )
     put.add_argument("name", metavar="NAME", help="channel name")
@@ -207,6 +209,8 @@ async def set_channel(client: Transport, args: argparse.Namespace) -> None:
     if args.file or ("url" in kind.needs and not url):
         url = read_value(args.file, "URL: ").strip()
     if "url" in kind.needs:
+        if not url:
+            raise Invalid([FieldError("url", "is required")], hint=_NO_URL_HINT)
         await require_node_url(client, args, _URL_HINT, subject=url)
     elif "url" in kind.takes:
         await require_node_url(client, args, _URL_HINT, subject=url or None)

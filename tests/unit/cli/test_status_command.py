@@ -21,7 +21,7 @@ def fail(node, name, error):
 def test_a_new_cluster_is_healthy_and_names_the_first_step(croncord):
     status, out, _ = croncord("status")
     assert status == 0
-    assert out.startswith("Healthy\n  There are no jobs yet.")
+    assert out.startswith("Healthy\n  There are no jobs to show.")
     assert out.endswith("\nNothing is running\n\n2 nodes up: n1, n2\n")
 
 

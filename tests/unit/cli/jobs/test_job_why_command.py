@@ -27,6 +27,11 @@ def test_why_begins_with_the_error_and_shows_terms_and_rules_on_request(croncord
     assert [it for it in ("term ", "rule:", "least_loaded") if it in out] == []
     assert "rule: target.strategy least_loaded]" in croncord("job", "why", "backup", "-v")[1]
 
+    rerun = json.loads(croncord("run", "rerun", run.id, "--json")[1])["id"]
+    node.do(node.backend.launch(rerun))
+    node.do(node.backend.finish(rerun))
+    assert "no route to db" not in croncord("job", "why", "backup")[1]
+
 
 @pytest.mark.usefixtures("fixed_date")
 def test_why_takes_a_time_without_zone_in_the_jobs_zone(croncord, node):
