@@ -1,4 +1,8 @@
-"""Totals of finished runs, which outlive the run records."""
+"""Totals of finished runs, which outlive the run records.
+
+Every member stores all totals, and a new member copies them. They contain no logs, parameters or names.
+The overview, the weekly report and the duration chart read them.
+"""
 
 from collections import Counter
 from datetime import UTC, datetime
@@ -42,7 +46,10 @@ class Total(msgspec.Struct, kw_only=True):
 
 
 class SampledTotal(Total, kw_only=True):
-    """A total with durations for a median. On a very busy day, each stands for a quarter-hour."""
+    """A total with durations for a median. On a very busy day, each stands for a quarter-hour.
+
+    The median is such an estimate from more than 1,500 runs a day.
+    """
 
     succeeded_ms: list[int] = []
     failed_ms: list[int] = []

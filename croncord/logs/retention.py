@@ -172,7 +172,10 @@ class Retention:
         )
 
     def _needed_since(self) -> datetime:
-        """Return the beginning of the first day that an active workflow run needs."""
+        """Return the beginning of the first day that an active workflow run needs.
+
+        Deletion by age stops at that day, for all jobs.
+        """
         times = (run.nominal_time for run in self._active_steps())
         return oldest_kept(min(times, default=self._clock.now()), 0)
 

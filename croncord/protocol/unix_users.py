@@ -35,7 +35,11 @@ ROOT_NAMES: Final = ("root", "0")
 
 
 class UnixUsers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A node's users. Lists are space-separated, because members decode them every second."""
+    """A node's users. Lists are space-separated, because members decode them every second.
+
+    With LDAP, SSSD or NIS, or with hundreds of local users, a node reports no list. It then counts as
+    having every user, until a run fails there because its user is missing.
+    """
 
     own: str
     """The daemon's user."""

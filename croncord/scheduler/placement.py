@@ -98,7 +98,11 @@ class Placer:
         return isinstance(found, Blocked) and found.reason is not Reason.NO_CAPACITY
 
     def is_passed_over(self, run: Run, job: Job) -> bool:
-        """Whether a queued run waits for one unusable node, while the job's next run can start."""
+        """Whether a queued run waits for one unusable node, while the job's next run can start.
+
+        Such a run holds no lock and counts toward no label limit. It is missed if `overlap` would skip
+        or replace it.
+        """
         if not run.required_node or run.node or overlap_scope(job.spec.target, run.target):
             return False
         return self.lacks_node(job, run.required_node) and not self.lacks_node(job)

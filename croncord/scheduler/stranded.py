@@ -1,6 +1,8 @@
 """Stranded runs: unclaimed runs without a usable node, whose job was edited to need others. Pure.
 
 Such a run gets the job's current version. If it cannot, it ends, so that it blocks no newer run.
+
+A run is also stranded if its node fails after the edit. One whose nodes are only full keeps waiting.
 """
 
 from collections.abc import Iterator
@@ -101,7 +103,12 @@ class StrandedRuns:
         )
 
     def _conflict(self, run: Run, old: Job, job: Job) -> str:
-        """Return why the run cannot get the current version; empty if it can."""
+        """Return why the run cannot get the current version; empty if it can.
+
+        A change of `target.every_node`, `for_each`, `rollout`, `wait_for`, `parameters` or the approval
+        settings is always a conflict. A new script or container is one for a retry, and for a rollout
+        with canaries. New `tags` are one for a run that a user or webhook requested.
+        """
         node = run.required_node
         if node and not is_in_target(job.spec.target, self._state.nodes, node):
             return f"it must run on {node}, which is no longer in the target"

@@ -86,7 +86,10 @@ async def _raise_if_expired(client: Transport, job: _Job) -> None:
 
 
 async def find_active_runs(client: Transport, ref: str, *, several: bool) -> list[str]:
-    """Return a run ID, or the active runs of a job, queued ones first so that none takes over."""
+    """Return a run ID, or the active runs of a job, queued ones first so that none takes over.
+
+    A job's name also selects a lost run on an unreachable node, whose script may still be running.
+    """
     if _RUN_ID.fullmatch(ref):
         return [ref]
     job = await _job(client, ref)

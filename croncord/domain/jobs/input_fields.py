@@ -2,6 +2,8 @@
 
 Examples: `timeout = "5 min"`, `end_at = 2027-01-31`, or one expression instead of a list.
 Invalid values are left unchanged for validation to report.
+
+`fail_on_text` and `warn_on_text` also accept one text without a list.
 """
 
 import contextlib

@@ -32,7 +32,10 @@ PatternCheck = Callable[[str], str]
 
 
 def as_text(value: Any) -> Any:
-    """Convert a number, boolean or date from a job file or request to a string."""
+    """Convert a number, boolean or date from a job file or request to a string.
+
+    A number keeps its digits, and an exponent is written out: `1e-5` becomes `0.00001`.
+    """
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int):

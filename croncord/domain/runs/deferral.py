@@ -54,7 +54,11 @@ def true_cause(skip: Skip, waiting: Iterable[Run]) -> Skip:
 
 
 def script_time(run: Run) -> ScriptTime | None:
-    """Return the script's time from a run's result; None if the script never started."""
+    """Return the script's time from a run's result; None if the script never started.
+
+    The end of a lost script is unknown. A run that was due while its host was off therefore does not
+    overlap with it, and follows the job's misfire policy.
+    """
     if run.started_at is None or run.finished_at is None:
         return None
     if run.state is RunState.LOST:  # `finished_at` is when that was noticed, such as after a boot

@@ -51,6 +51,8 @@ def fruitless_reruns(step: Run, runs: Collection[Run]) -> set[str]:
     These are the reruns that produced nothing: they failed, were killed or had nothing to do. For
     example, `extract` succeeds, `load` fails, and a rerun of `extract` finds nothing new. A retry of
     `load` still gets the inputs from the first `extract`.
+
+    If a step was active during such a rerun, the workflow run is incomplete until that step is rerun.
     """
     sources = _sources_of(step, runs)
     productive = {it.id for it in _productive(runs)}

@@ -1,4 +1,7 @@
-"""`croncord job totals`: a job's results by day."""
+"""`croncord job totals`: a job's results by day.
+
+With `--json`, it prints the response of `GET /api/v1/jobs/{job}/totals`.
+"""
 
 import argparse
 from functools import partial

@@ -1,4 +1,12 @@
-"""Sums up a job's runs by the days of a time zone."""
+"""Sums up a job's runs by the days of a time zone.
+
+A day is unknown, or its figures begin with "at least", if runs may be missing:
+
+- Before a restore without `--ledger`, only the last few runs of each job are counted.
+- Between a backup and its restore, only the scheduled times are counted, as skipped.
+- In an outage with more missed runs than the job retains, only the newest are counted. The other days
+  are marked as missed, without a number.
+"""
 
 from collections.abc import Iterable, Sequence
 from datetime import UTC, date, datetime, time, timedelta

@@ -2,6 +2,8 @@
 
 A member's history can have gaps. So the search waits until the other members were asked for missing
 records, and is repeated by each new leader and when more records arrive.
+
+The leader cannot see the records that only unreachable members have.
 """
 
 import logging

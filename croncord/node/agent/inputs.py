@@ -1,6 +1,8 @@
 """Gathers the inputs of a run: variables, secrets, parameters, input files and upstream results.
 
 A run gets all of its inputs unchanged, or it does not start and its record says what is missing.
+
+An upstream output with a secret counts as missing if the cluster secret has since been replaced.
 """
 
 import asyncio

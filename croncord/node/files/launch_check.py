@@ -1,4 +1,8 @@
-"""Checks the files of assigned runs again, just before the node claims the runs."""
+"""Checks the files of assigned runs again, just before the node claims the runs.
+
+A run waits again if a file is gone, too small, not readable or changed, or if the check takes more than
+10 seconds.
+"""
 
 import asyncio
 import logging

@@ -30,6 +30,7 @@ log = logging.getLogger(__name__)
 
 PERIOD_SECONDS: Final = 5.0
 HANGS_SECONDS: Final = 10.0
+"""After this long, a check is shown as hanging."""
 _REMEMBERED_SECONDS: Final = 600.0
 """Observations outlast a wait, so that the next run need not wait for `steady_seconds` again."""
 _UNSTEADY: Final = frozenset({"settling", "growing"})

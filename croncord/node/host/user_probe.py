@@ -26,7 +26,10 @@ _SETGID_AND_SETUID: Final = 1 << 6 | 1 << 7
 
 
 class UserProbe:
-    """Keeps the report current in one daemon thread, because a directory service can hang."""
+    """Keeps the report current in one daemon thread, because a directory service can hang.
+
+    A change to `/etc/passwd` is reported within a few seconds, and other changes within a minute.
+    """
 
     def __init__(self, clock: Clock, requested: Callable[[], Collection[str]]) -> None:
         """Make the first lookup. `requested` returns the users of recent runs."""

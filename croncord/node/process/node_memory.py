@@ -12,7 +12,10 @@ class NodeMemory:
         self._groups = [str(it) for it in chain if read_file(str(it), "memory.stat")]
 
     def within(self, available: int, total: int) -> tuple[int, int]:
-        """Return the host's available and total bytes, reduced to the limits of the node."""
+        """Return the host's available and total bytes, reduced to the limits of the node.
+
+        A node with `MemoryMax=` or a container's limit thus reports that limit as its total memory.
+        """
         host_total = total
         for group in self._groups:
             text = read_file(group, "memory.max") or read_file(group, "memory.limit_in_bytes")

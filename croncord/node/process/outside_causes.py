@@ -47,7 +47,11 @@ def with_unseen_reboot(result: Result, order: Order) -> Result:
 
 
 def with_oom_kill(result: Result, order: Order, memory: NodeMemory) -> Result:
-    """Use the node's count of OOM kills where the shim has no count for the run alone."""
+    """Use the node's count of OOM kills where the shim has no count for the run alone.
+
+    The node then cannot tell whose process was killed. A script that ends with SIGKILL fails with
+    `limit_memory`, and the other active runs get a warning.
+    """
     outcome = result["outcome"]
     if outcome == "runner_killed" and memory.dies_whole():
         note = "the kernel kills all processes of this node at once if it runs out of memory"

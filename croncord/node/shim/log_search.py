@@ -26,7 +26,11 @@ _CUT: Final = "…"
 
 
 class LogSearch:
-    """Finds the first line for each list of texts, in streams that arrive in pieces of any size."""
+    """Finds the first line for each list of texts, in streams that arrive in pieces of any size.
+
+    The streams include a container's output and the journal of an adopted timer's service, but not the
+    messages of a container runtime. If a runtime has lost lines of the log, the run has a warning.
+    """
 
     def __init__(self, texts: Mapping[str, Sequence[str]], mask: LogMask) -> None:
         """`mask` is like those of the streams, which also change a text that contains a secret."""

@@ -68,7 +68,10 @@ WAIT_SECONDS_MAX: Final = 2.5
 
 
 def boottime() -> float:
-    """Return seconds since boot, including suspend. Run durations use this clock."""
+    """Return seconds since boot, including suspend. Run durations use this clock.
+
+    Time during which the host is suspended therefore counts toward a run's timeout.
+    """
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 

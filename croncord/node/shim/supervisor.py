@@ -506,12 +506,18 @@ class Shim:
         return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk truncates the file
 
     def _total_cpu_seconds(self) -> float:
-        """Return the tree's CPU time from its cgroup, or else from the reaped processes."""
+        """Return the tree's CPU time from its cgroup, or else from the reaped processes.
+
+        Without cgroup v2, it covers only those and the processes that the script left running.
+        """
         counted = self._group.cpu_seconds() if self._group is not None else None
         return self._cpu_seconds if counted is None else max(counted, self._cpu_seconds)
 
     def _peak_bytes(self) -> int:
-        """Return the larger of the kernel's per-process peak RSS and the sampled tree peak."""
+        """Return the larger of the kernel's per-process peak RSS and the sampled tree peak.
+
+        Without limits, samples can be ten seconds apart and miss a short peak across many processes.
+        """
         return max(self._max_rss_bytes, self._gauge.peak_bytes)
 
     def _note_leftovers(self) -> None:
@@ -529,7 +535,10 @@ class Shim:
             )
 
     def _release_pipes(self) -> None:
-        """Let background processes go on writing after this shim has exited."""
+        """Let background processes go on writing after this shim has exited.
+
+        A `cat` process reads and discards their output.
+        """
         if not self._pipes:
             return
         try:

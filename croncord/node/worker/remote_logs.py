@@ -37,6 +37,7 @@ from croncord.protocol.worker import (
 
 HOLD_SECONDS: Final = 0.5
 HOLD_BYTES: Final = 16 * 1024
+"""The start of a log is held for half a second, up to this size. That of a manual run is sent at once."""
 RETRY_SECONDS: Final = 1.0
 KEEP_SECONDS: Final = 5.0
 """Keepalive interval, so that both ends detect a lost idle connection."""

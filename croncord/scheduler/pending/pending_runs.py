@@ -41,7 +41,10 @@ _GRACE_SEARCH_SECONDS = 120
 
 
 def _awaits_restart(run: Run, node: Node) -> bool:
-    """Whether this is a scheduled every-node run from the grace period of a node that is down."""
+    """Whether this is a scheduled every-node run from the grace period of a node that is down.
+
+    The runs of a rollout do not wait for such a node.
+    """
     is_due_time = run.trigger is Trigger.EVERY_NODE and not is_for_boot_or_join(run)
     is_in_grace = timedelta() <= run.decided_at - node.changed_at <= RESTART_GRACE
     return is_due_time and is_in_grace and not run.attempts and not run.group

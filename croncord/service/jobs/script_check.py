@@ -70,7 +70,11 @@ class ScriptFacts(NamedTuple):
 
 
 def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
-    """Check a script as it was submitted, before normalization."""
+    """Check a script as it was submitted, before normalization.
+
+    The syntax of a shell script for a container is checked with bash; that of Python in a container is
+    not checked.
+    """
     crlf, lf = text.count("\r\n"), text.count("\n")
     line_ends: Literal["lf", "crlf", "mixed"] = "mixed"
     if crlf in (0, lf):
@@ -255,7 +259,10 @@ def variable_warnings(spec: JobSpec) -> Iterator[str]:
 
 
 def log_text_warnings(spec: JobSpec) -> Iterator[str]:
-    """Warn if the script's messages never reach its log, as with many cron lines."""
+    """Warn if the script's messages never reach its log, as with many cron lines.
+
+    That is the case if its last command sends them to a log file, to `logger` or to `mail`.
+    """
     names = [name for name in LOG_TEXTS if getattr(spec, name)]
     if not names or _program(_interpreter(spec.script, in_container=False)) not in SHELLS:
         return

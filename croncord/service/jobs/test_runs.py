@@ -1,4 +1,7 @@
-"""Test runs: run a job definition once without saving it."""
+"""Test runs: run a job definition once without saving it.
+
+A test run of a `for_each` job uses only the first item.
+"""
 
 import secrets
 from typing import Final

@@ -56,7 +56,11 @@ async def retention_notice(
     *,
     since: datetime | None,
 ) -> RetentionNotice | None:
-    """Return a notice if retention has reached the part of the history that a query has read."""
+    """Return a notice if retention has reached the part of the history that a query has read.
+
+    The API returns it in the field `retention` of run lists and log searches. The CLI prints it to
+    stderr.
+    """
     state, (ref, job_ids) = client.state, selection
     if ref:
         cutoffs = [

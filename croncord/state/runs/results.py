@@ -79,7 +79,11 @@ class RunResult(Part, frozen=True, kw_only=True):
     error: Annotated[str, since(5)] = ""
     execution: Annotated[Execution | None, since(5)] = None
     has_failure_text: Annotated[bool, since(7)] = False
-    """Whether `error` is a line with one of the job's `fail_on_text`."""
+    """Whether `error` is a line with one of the job's `fail_on_text`.
+
+    The first such line is the error even with a failing exit code, so an acknowledgment lasts while
+    that line stays the same. Only a run that would have succeeded gets the reason `log_text`.
+    """
 
 
 class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="FinishRuns"):

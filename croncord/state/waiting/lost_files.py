@@ -3,6 +3,9 @@
 
 A run that has done nothing yet gives up its files. A retry, a rerun and the rest of a group that has
 started keep their paths, because their work is that of those files.
+
+While the node with a group's file is unavailable, the remaining items wait until `wait_until`, and an
+inbox processes no later files.
 """
 
 from collections.abc import Iterable, Sequence

@@ -17,7 +17,12 @@ DIRECTORIES_KEPT: Final = 200
 
 
 class UsedFiles(Value, frozen=True, kw_only=True):
-    """The last ctime alone would lose a file with the same ctime, or an older one on another node."""
+    """The last ctime alone would lose a file with the same ctime, or an older one on another node.
+
+    A job remembers its newest 200 files, and a limit for each of 200 directories. A file below its
+    directory's limit is too old to tell whether a run has had it. Beyond 200 directories, one limit
+    applies to all.
+    """
 
     newest: tuple[FileId, ...] = ()
     until: FileId | None = None

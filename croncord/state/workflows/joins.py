@@ -270,7 +270,10 @@ def _has_work(branches: Iterable[_Branch]) -> bool:
 
 
 def _decide(state: ClusterState, job: Job, row: Run, branches: Sequence[_Branch]) -> list[Run]:
-    """Start a join, skip it after a failure, or omit it because there is nothing to do."""
+    """Start a join, skip it after a failure, or omit it because there is nothing to do.
+
+    If one branch had nothing to do and another failed, the reason is `dependency_failed`.
+    """
     wanted = conditions(job)
     unmet = [it for it in branches if not _meets(wanted[it.job.name], it.result)]
     if any("success" not in wanted[it.job.name] for it in unmet):

@@ -87,6 +87,11 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
     """Return the first pipe of a shell script that hides a failure of its work.
 
     `has_pipefail`: the script's shell is known to have that option.
+
+    A script that mentions `pipefail` or `PIPESTATUS` has none. Otherwise a pipe counts if it ends in a
+    program that processes its input, overwrites a file, or has an exit code that matters: in the last
+    line, or tested with `&&`, `||`, `$?` or `set -e`. Only the first 8,192 characters are read, and
+    pipes within `$(…)` or a one-line `case` are not checked. Saving never rewrites a pipe.
     """
     if _BEGINS_WITH_PIPEFAIL.match(script) or not _may_have_pipe(script):  # `doctor` reads all jobs
         return None

@@ -87,7 +87,7 @@ def _check_launch(seen: Evidence, launch: Launch) -> None:
 
 def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
     job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
-    # An empty list succeeds without a script (workflows/fan-out.md).
+    # An empty list succeeds without a script (reference/workflows.md).
     if run.state == "succeeded" and (run.slot or not job.takes_items):
         reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
         is_repeated = run.attempt > 1 or _same_step(seen, launch)[0] is not launch

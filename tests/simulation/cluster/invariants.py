@@ -173,7 +173,7 @@ class Dependents(Watch):
             return
         bad = row.state in _BAD_END or row.reason is Reason.DEPENDENCY_FAILED
         was_canceled = row.state is RunState.KILLED and not (row.claimed_at or row.attempts)
-        # A skipped run or a canceled backfill starts nothing (workflows/dependencies.md).
+        # A skipped run or a canceled backfill starts nothing (reference/workflows.md).
         if (not bad and row.state is not RunState.SUCCEEDED) or (
             was_canceled and row.inherited.is_backfill
         ):
@@ -254,10 +254,10 @@ class Failures(Watch):
         if row.state is RunState.SUCCEEDED:
             self._possible[job.id] = {_Streak(), *(possible if is_per_node else ())}
         elif row.state in _FAILED and row.id not in self._closed:
-            # A retry that an edit ends does not count (jobs/retries.md).
+            # A retry that an edit ends does not count (reference/runs.md).
             if row.detail.endswith(EDITED) or "cannot use the edited job" in row.detail:
                 return
-            # An every-node job counts once per trigger (jobs/retries.md).
+            # An every-node job counts once per trigger (reference/runs.md).
             is_shared = is_per_node and row.shard_count > 1
             trigger = (row.flow_id, row.inherited.generation) if is_shared else None
             self._possible[job.id] = {it.with_failure(trigger) for it in possible}
