@@ -132,6 +132,7 @@ class DataDir:
         """Whether this member has held its cluster's state, so that a missing file means damage.
 
         Each sign is written after the journal and the secret, so an interrupted first start has none.
+        A directory without `raft/snapshot`, `introduced` and `cluster.json` counts as new.
         """
         record = self.record()
         if record.role == "worker" or record.joins_anew or record.replaces_history:

@@ -51,7 +51,10 @@ class _Refused(Exception):
 
 
 class Joiner:
-    """Sends the join request to each URL in turn until a node accepts or rejects it."""
+    """Sends the join request to each URL in turn until a node accepts or rejects it.
+
+    A wrong worker token is retried for `CONFLICT_SECONDS`, and the node then exits with status 75.
+    """
 
     def __init__(
         self, urls: Sequence[str], request: JoinRequest, *, clock: Clock, token: str, secret: bytes

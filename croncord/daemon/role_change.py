@@ -3,6 +3,8 @@
 It remains a member until the others have a quorum without it and copies of all its data. Then it
 stops accepting runs and finishes its active ones. A single command registers its name as a worker
 with a new disk ID. Once it is removed from the Raft group, the process restarts as a worker.
+
+The node keeps its name, labels and data directory. An interrupted change resumes at the next start.
 """
 
 import logging

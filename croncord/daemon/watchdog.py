@@ -39,7 +39,10 @@ class Watchdog:
         self._is_working = is_working
 
     def serving(self, describe: Callable[[], str]) -> None:
-        """Report that startup is complete. From now on, `describe` provides the status line."""
+        """Report that startup is complete. From now on, `describe` provides the status line.
+
+        It does not wait for a leader, because the election may need nodes that are started later.
+        """
         self._describe = describe
         if not self._manager.has_reported_ready:
             self._manager.ready()

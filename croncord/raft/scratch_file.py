@@ -6,6 +6,9 @@ and the journal at each start, and the kernel frees it when the process ends, ho
 The file consists of slots whose sizes are powers of two. A slot is reused once nothing refers to it:
 neither the state, nor a copy of the state that a snapshot or a backup is still reading. The file
 therefore grows with the amount of data, not with the number of changes.
+
+The file has no name, so `df` counts more than `du`. If the disk has less than 128 MiB free, the node
+keeps the versions in memory.
 """
 
 import logging

@@ -1,4 +1,9 @@
-"""Deregistration of departed ephemeral workers, and handling of their queued runs. Pure."""
+"""Deregistration of departed ephemeral workers, and handling of their queued runs. Pure.
+
+A new leader starts each worker's timeout again, so a cluster outage removes no workers. A worker that
+has left gets no run of an every-node job and is not counted in `CRONCORD_SHARD_COUNT`. If no node is
+left, the run is `missed`.
+"""
 
 from collections import Counter
 from collections.abc import Iterator

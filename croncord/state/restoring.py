@@ -5,6 +5,12 @@ Its results are replayed. Other runs that were active are closed, and those that
 are recorded as skipped. None of them triggers retries, downstream jobs or a pause after failures.
 Delegations are kept, because a node that survived still starts its autonomous jobs; their times are
 lost instead of skipped, and are open failures until that node reports them.
+
+Users, API tokens, webhooks and git sources are unchanged, so the sources are still polled. A run that
+waited for a retry keeps the result of its last attempt. Incidents keep their keys, so recoveries close
+them, and channels get each open problem once more. Only the newest 1,000 runs of a job are replayed or
+recorded one by one, and a lower `retention.runs` limits the skipped ones further. `--catch-up` leaves
+out a time that already has a record.
 """
 
 from collections import deque
@@ -365,7 +371,10 @@ def _drop_past_time(
 
 
 def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
-    """Set the cluster's new identity and members, and permanently ban the old disks."""
+    """Set the cluster's new identity and members, and permanently ban the old disks.
+
+    Open failures stay open, except those of ephemeral workers, which are not expected back.
+    """
     for node in state.nodes.values():
         if node.disk:
             # An ephemeral worker is not expected back, so it counts as having left by itself.

@@ -15,7 +15,10 @@ _ADVICE: Final = "Backups need a quorum and a writable backup_dir. See `croncord
 
 
 def backup_checks(nodes: Sequence[NodeView], now: datetime) -> list[HealthCheck]:
-    """Return the age of the newest reachable backup; empty for a release without automatic ones."""
+    """Return the age of the newest reachable backup; empty for a release without automatic ones.
+
+    It warns if backups are turned on and there is none five minutes after the start.
+    """
     reachable = [it for it in nodes if it.state != "down"]
     times = [(datetime.fromisoformat(it.backup_at), it.name) for it in reachable if it.backup_at]
     if not times and (down := [it.name for it in nodes if it.backup_at]):

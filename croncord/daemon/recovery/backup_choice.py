@@ -11,7 +11,12 @@ from croncord.features.backups.files import BackupFile, automatic_backups, has_j
 
 
 def newest_intact(directory: Path, data_dir: Callable[[], Path]) -> Path:
-    """Return the newest intact backup of the node's cluster. Raises Conflict, StoreError."""
+    """Return the newest intact backup of the node's cluster. Raises Conflict, StoreError.
+
+    Corrupted files are skipped with a warning. If the node's own cluster has no backup with jobs, a
+    directory inside the data directory gives the latest cluster with jobs. For any other directory with
+    several clusters, the user has to name a file.
+    """
     try:
         files = automatic_backups(directory)
         if len({it.cluster_id for it in files}) > 1:

@@ -30,7 +30,10 @@ _SPARE_BYTES: Final = 128 * 2**20
 
 
 async def keep_history(replaced: Path, data_dir: Path, backup: Backup) -> list[str]:
-    """Copy the stores that are usable, and return their names."""
+    """Copy the stores that are usable, and return their names.
+
+    If a store is damaged, or the disk has no space for a copy, the restore warns and continues.
+    """
     kept, state = [], backup.state
     for name in ("ledger", "logs"):
         source, target = replaced / name, data_dir / name

@@ -2,6 +2,8 @@
 
 This must never be automatic: writes that only the lost nodes stored may have been acknowledged to
 clients.
+
+The command reads the configuration file and the `CRONCORD_*` variables, as the node does.
 """
 
 import argparse

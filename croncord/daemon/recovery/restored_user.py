@@ -45,7 +45,12 @@ class RestoredUser(NamedTuple):
 
 
 def choose_user(settings: Settings, backup: Backup) -> RestoredUser:
-    """Decide it before the restore changes the state and the data directory."""
+    """Decide it before the restore changes the state and the data directory.
+
+    Under a name that the backup lacks, a new host gets the user of the member that wrote it. If a
+    drop-in sets `User=`, or the node is not croncord.service, the user stays and the restore only warns
+    of a difference.
+    """
     name, data_dir = settings.name, settings.data_dir
     is_new_host = not DataDir(data_dir).was_used
     if is_new_host and name not in backup.state.nodes:  # under a new name, it runs the same jobs

@@ -76,7 +76,11 @@ def add_init(verbs: Verbs[Any]) -> None:
 
 
 def init(args: argparse.Namespace) -> int:
-    """Write the missing settings and start the node. Raises ConfigError, Conflict."""
+    """Write the missing settings and start the node. Raises ConfigError, Conflict.
+
+    It refuses a host that has joined a cluster or was removed from one. A repeated call keeps the
+    comments in the configuration file, and restarts the node only if a setting changes.
+    """
     host = HostSetup(args)
     host.node_dir.check_not_removed()
     if (record := host.node_dir.record()).role is not None and (record.urls or record.members):

@@ -98,7 +98,13 @@ def job_home_owner(data_dir: Path) -> pwd.struct_passwd | None:
 
 
 class FileTransfer:
-    """Gives `user` the files of the `former` users of a node. Raises OSError."""
+    """Gives `user` the files of the `former` users of a node. Raises OSError.
+
+    That covers the data directory, the private files that the settings name, and the credentials beside
+    the configuration file. That file and its directory become readable for the user's group. Files such
+    as `job-home` are not given to root. Files of other users, files with hard links elsewhere and the
+    targets of symbolic links in the data directory keep their owner.
+    """
 
     def __init__(self, files: NodeFiles, former: Collection[int], user: pwd.struct_passwd) -> None:
         self._files, self._user = files, user

@@ -103,7 +103,10 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 def join(args: argparse.Namespace) -> int:
-    """Join unless this host already has, and start the node. Raises CronCordError."""
+    """Join unless this host already has, and start the node. Raises CronCordError.
+
+    On a host that has joined this cluster, it starts the service and does not use the token.
+    """
     urls, token = _urls(args.urls), _token(args)
     token_id = id_of_token(token)
     host = HostSetup(args)
@@ -184,7 +187,11 @@ def _keep_node(host: HostSetup, changes: Changes, urls: list[str]) -> None:
 
 
 def _check_nothing_is_lost(host: HostSetup) -> None:
-    """Raise Conflict if the data directory holds something that the user may want to keep."""
+    """Raise Conflict if the data directory holds something that the user may want to keep.
+
+    The data of a removed node is moved aside without `--replace-data`. So is that of a node that runs
+    alone and has no jobs, users or secrets.
+    """
     try:
         host.node_dir.check_not_removed()
     except NodeRemoved:

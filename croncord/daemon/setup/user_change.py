@@ -60,6 +60,8 @@ def change_user(name: str, files: NodeFiles, *, was_started: bool = False) -> bo
     """Run the service as this user, after `check_change`. Return whether that changed anything.
 
     A stopped service stays stopped, unless it `was_started` before the caller stopped it.
+
+    A node that was not ready before, for example without a quorum, only has to start.
     """
     with _explaining_os_errors(), _locked(LOCK, "another command is changing the service user"):
         user = unit_user(name)

@@ -32,7 +32,7 @@ DAY_SECONDS: Final = 86_400.0
 DELAY_SECONDS: Final = 10.0
 """After a start or a change, so that one backup covers a series of changes."""
 BYTES_PER_SECOND: Final = 10_000
-"""A large state waits longer, which limits the average rate of writes."""
+"""A large state waits longer, which limits the average rate of writes: one second per 10 kB."""
 RETRY_SECONDS: Final = 60.0
 HUNG_SECONDS: Final = 300.0
 LEVEL_WAIT_SECONDS: Final = 30.0
@@ -43,6 +43,8 @@ _ROUTINE_ACTIONS: Final = ("job.run", "job.try", "run.", "session.", "link.")
 
 
 class AutomaticBackups:
+    """Checks every minute that its newest backup still exists, and otherwise writes one."""
+
     def __init__(
         self,
         directory: Path,
@@ -133,7 +135,10 @@ class AutomaticBackups:
                         self._schedule(0)
 
     async def finish(self) -> None:
-        """Back up the last changes of a member that had caught up. Cancel `run` first."""
+        """Back up the last changes of a member that had caught up. Cancel `run` first.
+
+        This needs no quorum. The node waits at most `STOP_WAIT_SECONDS` for it.
+        """
         if self._changes == self._saved_changes:
             return
         saving = asyncio.create_task(self._save_last_changes())
@@ -155,7 +160,7 @@ class AutomaticBackups:
             self._fail(os_error_text(error))
 
     async def before_rise(self) -> None:
-        """Back up the state at its feature level. A broken disk delays the rise only briefly."""
+        """Back up the state at its feature level. A broken disk delays the rise by at most 30 s."""
         state = self._replica.state
         if state.level == self._level or not (state.jobs or state.users or state.secrets):
             return

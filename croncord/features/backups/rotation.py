@@ -78,7 +78,12 @@ def _pieces(copy: StateCopy) -> Iterator[bytes]:
 
 
 def rotate(directory: Path, newest: Header, now: datetime) -> None:
-    """Delete the backups that `newest` has made unnecessary. `now` is of the retention clock."""
+    """Delete the backups that `newest` has made unnecessary. `now` is of the retention clock.
+
+    It runs only after a new backup was verified. The newest backup always stays, and so does the newest
+    one with jobs. A file expires only when 7 newer daily backups exist, so an outage or a clock jump
+    does not expire the backups.
+    """
     files = own_backups(directory, newest.node, newest.cluster_id)
     protected = {*files[:1], next(filter(has_jobs, files), None)}
     expired = set(_expired(files, now))

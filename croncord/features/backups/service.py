@@ -204,6 +204,8 @@ class BackupService:
 
         If a source fails, the next one starts from the beginning, so the reader gets some bytes
         twice. If all sources fail, the last chunk is missing.
+
+        After a restore, reading such a partial log ends with an error.
         """
         key = LogKey(begin.run_id, begin.attempt)
         gap = "missing"

@@ -83,6 +83,7 @@ def result_of(
 
 
 def is_restarted_at_boot(state: ClusterState, run: Run | None) -> bool:
+    """Whether the next boot starts the job again. Its run then ends as `killed`, with no alert."""
     if run is None or not is_for_boot_or_join(run):
         return False
     job = state.jobs.get(run.job_id)

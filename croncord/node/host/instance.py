@@ -3,6 +3,9 @@
 The data directory's lock file admits one process at a time. Its device and inode, together with the
 kernel's boot id, therefore name at most one live process. A restart keeps the value. A reboot changes
 it, and so does any copy of the directory or the disk.
+
+A refused member exits. A refused worker keeps trying, and takes over if the other process stops. If a
+copy has taken over the name, the original is refused when it returns.
 """
 
 import hashlib

@@ -2,6 +2,10 @@
 
 systemd stops login sessions and many services earlier than the node, so a script can end first.
 Asking systemd takes a process, so that happens only if one of its units has changed during the run.
+
+A run that a shutdown ends early with SIGTERM or SIGHUP also fails with `node_stopped`, and the node
+takes no new runs. A script may not notice the end of its session, so a run that succeeds during a
+shutdown gets a warning.
 """
 
 import asyncio

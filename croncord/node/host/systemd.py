@@ -1,4 +1,9 @@
-"""What a node needs from systemd: whether the host is booting or stopping, and lines in its unit."""
+"""What a node needs from systemd: whether the host is booting or stopping, and lines in its unit.
+
+At shutdown, once the node has stopped, the unit `croncord-mounts.service` sends SIGTERM to background
+processes and to the scripts of a stopped daemon, and waits up to 20 seconds. The cgroup controllers are
+off while the service is stopped, and the next start restores the limits of active runs.
+"""
 
 import asyncio
 import logging
@@ -63,7 +68,11 @@ def is_host_stopping() -> bool:
 
 
 class MountWait:
-    """The wait for the host's network mounts and user lookup at boot. The constructor blocks."""
+    """The wait for the host's network mounts and user lookup at boot. The constructor blocks.
+
+    After `START_WAIT_SECONDS`, the node takes part in the cluster but runs no jobs. `on_boot` jobs
+    start when the wait is over.
+    """
 
     def __init__(self) -> None:
         self.reason = ""

@@ -48,7 +48,14 @@ def configured_files(settings: "Settings") -> list[Path]:
 
 
 class JobHome:
-    """Chooses the home directory of scripts. `node_files` are kept out of it, like the node's data."""
+    """Chooses the home directory of scripts. `node_files` are kept out of it, like the node's data.
+
+    The user's visible files that exist before the first run move to `job-home` and leave a link. These
+    stay in the data directory and get a link in `job-home`: hidden files such as `.ssh`, `*.toml`,
+    files that are added later, files of other users, mount points, and all files in /root or
+    /home/NAME. If the data directory is further below the home directory, scripts keep the real home,
+    and the node warns unless that path is hidden.
+    """
 
     def __init__(self, runs: Path, node_files: Iterable[Path] = ()) -> None:
         self._runs = runs

@@ -15,7 +15,12 @@ SHARED_MEMORY: Final = "/dev/shm"  # noqa: S108  likewise
 
 
 def usable_temp_dirs(*last_resorts: str) -> Iterator[Path]:
-    """Yield the writable temporary directories that are not full, best first. Blocking."""
+    """Yield the writable temporary directories that are not full, best first. Blocking.
+
+    The order is $TMPDIR, $TEMP, $TMP, /tmp and /var/tmp. The node's last resort is its data directory.
+    A job of another Unix user has /dev/shm, and then fails with `start_failed` unless it may enter the
+    data directory (`chmod o+x`, which does not let it list or read the node's files).
+    """
     named = (os.environ.get(variable, "") for variable in _VARIABLES)
     for name in dict.fromkeys((*named, *_STANDARD, *last_resorts)):
         if name and is_usable(name):

@@ -1,6 +1,8 @@
 """Reads a secret from the standard output of a program that the node's settings name.
 
 Anything that the program prints may be secret, so it goes into no message and no file.
+
+The program starts in `/`, with the daemon's `HOME`.
 """
 
 from typing import Final

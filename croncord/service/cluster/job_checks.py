@@ -88,6 +88,7 @@ async def jobs_without_node(state: ClusterState) -> dict[str, str]:
     """Return by job ID the warnings of `job targets` that no node in the cluster can end.
 
     A job that waits for a node to join is left out, and so is one that ephemeral workers may serve.
+    So are paused jobs and heartbeat jobs. Nodes count whether they are up or down.
     """
     admission, found = Admission.from_reports(state), {}
     ephemeral = _ScaledIn(state)
@@ -123,6 +124,7 @@ def _obstacle(job: Job, needs: Requirements, admission: Admission) -> Obstacle |
 
 
 def _node_causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
+    """Skip a paused job, except for the `job users` check of an imported one."""
     spec = job.spec
     if not spec.paused or spec.origin.line:  # an import stays paused until the old scheduler stops
         yield from (_Cause("job users", *it) for it in user_failures(admission, needs))

@@ -2,6 +2,10 @@
 
 Each member verifies the token with its own file. The replicated state has only a record with the
 terms of admission, which has no key and therefore admits no node by itself.
+
+The token never crosses the network. From its first use, the audit log and the list of join tokens show
+the record as `worker-token-file`, with an expiry in the year 2200. A worker cannot take another node's
+name, except that of an unreserved worker of this token that is down.
 """
 
 from collections.abc import Iterator, Mapping

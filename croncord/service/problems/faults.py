@@ -32,7 +32,11 @@ _STOP_RUNS: Final = ("clocks", "disks", "mounts")
 
 
 class Faults:
-    """Sorts the failed checks into those that can open a problem, and those that only keep one."""
+    """Sorts the failed checks into those that can open a problem, and those that only keep one.
+
+    A node that is down opens no problem for its lag, its clock, its logs or the runs that wait for it.
+    The same holds for what follows from a full disk. A node's problem ends if the node is removed.
+    """
 
     def __init__(
         self,

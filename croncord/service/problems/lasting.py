@@ -2,6 +2,8 @@
 
 The times are counted in the leader's memory. A new leader starts them again, which can delay a
 problem or its end, but causes neither.
+
+The leader runs the checks every five seconds, and compares the members once a minute.
 """
 
 from collections.abc import Sequence

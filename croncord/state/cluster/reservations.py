@@ -12,7 +12,10 @@ from croncord.state.state import ClusterState
 
 
 def tags_of(state: ClusterState, job: Job) -> tuple[str, ...]:
-    """Return the tags that open reserved nodes to this version of a job: those that it still has."""
+    """Return the tags that open reserved nodes to this version of a job: those that it still has.
+
+    A queued run keeps the version that it was created with, so a later tag does not apply to it.
+    """
     current = state.jobs.get(job.id, job).trusted_tags
     return tuple(tag for tag in job.trusted_tags if tag in current)
 
