@@ -15,6 +15,7 @@ from croncord.service.concurrency_limit import Slots
 from croncord.text.regex_process import run_tasks
 
 PROCESSES_MAX: Final = 2
+"""The patterns that a node compiles or matches at the same time."""
 _REMEMBERED_MAX: Final = 1000
 _TOO_SLOW: Final = "takes too long to compile; use a simpler pattern"
 

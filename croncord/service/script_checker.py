@@ -36,6 +36,7 @@ RETRY_SECONDS: Final = 60.0
 """An open job page would otherwise repeat a failing check with each refresh."""
 CACHED_MAX: Final = 20_000
 _CONCURRENT_CHECKS: Final = 2
+"""The syntax checks that a node runs at the same time."""
 _BATCH_SCRIPTS: Final = 200
 _BATCH_CHARACTERS: Final = 200_000
 _LANGUAGE_LINES: Final = 50

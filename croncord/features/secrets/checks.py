@@ -33,7 +33,7 @@ from croncord.state.state import ClusterState
 CHECK_SECONDS: Final = 45.0
 """Limit for a whole check; below the usual timeout of reverse proxies."""
 READS_PER_MEMBER: Final = 16
-"""The limit is per member, so that a member that hangs delays only its own workers."""
+"""Concurrent reads of a check. Per member, so that one that hangs delays only its own workers."""
 _ORDER: Final = ("failed", "unknown", "not_allowed", "ok", "not_configured")
 
 

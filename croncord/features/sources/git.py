@@ -35,6 +35,7 @@ class Limits:
     files: int = 100_000
     file_bytes: int = FILE_BYTES_MAX
     cached_downloads: int = 20
+    """A source's cache is emptied after this many downloads."""
 
 
 LIMITS: Final = Limits()

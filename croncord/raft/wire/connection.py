@@ -33,6 +33,7 @@ UNSENT_BYTES_MAX: Final = 64 * 1024 * 1024
 """A peer with more unsent data than this is disconnected."""
 CONNECT_SECONDS: Final = 2.0
 HANDSHAKE_SECONDS: Final = 3.0
+"""A connection on the Raft port is closed if its handshake takes longer."""
 _RECEIVE_BYTES: Final = 256 * 1024
 _RECEIVES_PER_EVENT: Final = 16
 _HEADER: Final = struct.Struct(">I")

@@ -38,6 +38,7 @@ from croncord.tls.node_certificate import NodeTls
 _log = logging.getLogger(__name__)
 
 HANDSHAKES_MAX: Final = 32
+"""Concurrent handshakes on the Raft port. Further connections are closed at once."""
 RETRY_SECONDS: Final = 0.3
 RETRY_SECONDS_LESSER: Final = 1.5
 """The node with the lesser name waits longer before it opens a connection."""

@@ -14,6 +14,7 @@ from croncord.service.auth.throttle import Throttled, TokenBuckets, site_of
 FREE_FAILURES_PER_ADDRESS: Final = 100
 INTERVAL_SECONDS: Final = 5
 QUEUE_SECONDS_MAX: Final = 30
+"""An attempt that would wait longer gets HTTP 429, and its password is not checked."""
 
 
 class PasswordAttempts:

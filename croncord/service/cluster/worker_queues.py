@@ -2,7 +2,8 @@
 
 Without load, nothing waits here. In a burst, requests pass in batches that share a Raft round or a
 disk commit. Finished logs and results then wait for the claims of runs that have yet to start;
-their workers keep them on disk meanwhile. The backlogs of autonomous jobs come last.
+their workers keep them on disk meanwhile. A log waits for up to two seconds, and a result for up to
+six. The backlogs of autonomous jobs come last.
 """
 
 import asyncio

@@ -1,6 +1,8 @@
 """Recognizes a worker's status reports that differ from the previous one only in their gauges.
 
 In a large fleet, most of these count only as heartbeats, and are neither validated nor forwarded.
+From 40 nodes, an idle worker's gauges are updated every 5 seconds per 100 nodes, and at least every
+30 seconds. A clock offset of up to 500 ms counts as a gauge. Any other change passes at once.
 """
 
 import zlib

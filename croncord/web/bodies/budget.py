@@ -1,6 +1,8 @@
 """The memory that all request bodies in flight may take, and who gets it next.
 
 A request reserves all that it may need in one step, so no two requests wait for each other.
+A chunked or compressed body reserves its maximum size. Input files go to temporary files and do not
+count, and neither do messages on a worker's connection.
 """
 
 import asyncio
@@ -30,6 +32,8 @@ ANONYMOUS: Final = Share("clients that are not signed in", 8 * _MIB, 20)
 
 
 class Sender(NamedTuple):
+    """A user or token, a webhook or ping URL, or the IP address of a node or anonymous client."""
+
     share: Share
     name: str
 
@@ -49,6 +53,7 @@ class NoRoom(NotReady):
 def memory_for(body_bytes: int) -> int:
     """Estimate the memory for a body, its parsed copies and a response that repeats it.
 
+    The first 2 MiB count four times, and a request counts at least 0.5 MiB.
     Bodies over 2 MiB are parsed one at a time; see `croncord.service.large_inputs`.
     """
     return max(_MIB // 2, body_bytes + 3 * min(body_bytes, 2 * _MIB))

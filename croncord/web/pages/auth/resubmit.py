@@ -21,7 +21,8 @@ from croncord.web.query import local_path
 
 CHARACTERS_MAX: Final = 1_500_000
 _ESCAPED_CHARACTERS_MAX: Final = 2 * CHARACTERS_MAX
-"""Escaping makes text up to five times as long, and the page repeats it for each sign-in method."""
+"""The limit for a kept form as HTML. Escaping makes text up to five times as long, and the page
+repeats it for each sign-in method."""
 FIELDS_MAX: Final = 10_000
 FORMS: Final = ("application/x-www-form-urlencoded", "multipart/form-data")
 SECRET: Final = "secret."  # noqa: S105  # the beginning of names
