@@ -3,7 +3,7 @@
 import re
 import weakref
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from markupsafe import Markup, escape
@@ -26,6 +26,7 @@ _OTHER_WORDS: Final = re.compile(
     r"^\| ([^|]+) \| \[[^\]]+\]\(([^)#]+)(#[^)]+)?\) \|$", re.MULTILINE
 )
 """A row of the glossary with the words that readers use for a section."""
+_FIRST_CELL: Final = re.compile(r"^\| (`[^|]+) \|", re.MULTILINE)
 _QUERY: Final = """
     SELECT link, page, heading, snippet(sections, 4, char(2), char(3), '…', 28) FROM sections
     WHERE sections MATCH ? ORDER BY weight * bm25(sections, 0, 0, 3, 6, 1, 10) LIMIT ?
@@ -59,14 +60,14 @@ class Index:
             words[link] += f" {others}"
         for name, source in sources.pages.items():
             if name != INDEX:
-                rows = [(*it, words[it[0]]) for it in _sections(name, source)]
+                rows = [*_sections(name, source, words)]
                 self._database.executemany("INSERT INTO sections VALUES (?, ?, ?, ?, ?, ?)", rows)
 
     def search(self, typed: str, limit: int) -> list[Match]:
         """Return the sections that best fit some words or a question."""
         words = _words(typed)
         phrases = [f'"{it}"' for it in words if it not in _FILLERS] or [f'"{it}"' for it in words]
-        found = self._matches(" OR ".join(phrases), limit)
+        found = self._matches(" OR ".join([*phrases, *_joined_names(" ".join(words))]), limit)
         return found or self._matches(" OR ".join(f"{it}*" for it in phrases), limit)
 
     def headings(self, typed: str, limit: int) -> list[Match]:
@@ -83,6 +84,11 @@ def _words(typed: str) -> list[str]:
     return _WORD.findall(typed.lower())[:_WORDS_MAX]
 
 
+def _joined_names(text: str) -> list[str]:
+    """Return each name with underscores as one word, or `CRONCORD_NODE` would equal `croncord node`."""
+    return [it.replace("_", "") for it in re.findall(r"[a-z0-9]+(?:_[a-z0-9]+)+", text.lower())]
+
+
 def _marked(excerpt: str) -> Markup:
     return escape(excerpt).replace("\2", Markup("<mark>")).replace("\3", Markup("</mark>"))
 
@@ -93,7 +99,9 @@ def _other_words(sources: Sources) -> Iterator[tuple[str, str]]:
         yield f"{PREFIX}{sources.linked(glossary, path)}{anchor}", words
 
 
-def _sections(name: str, source: Source) -> Iterator[tuple[str, float, str, str, str]]:
+def _sections(
+    name: str, source: Source, other_words: Mapping[str, str]
+) -> Iterator[tuple[str, float, str, str, str, str]]:
     """Split a page at its headings. The Markdown parser would take seconds for all pages."""
     weight = next((it for prefix, it in _WEIGHTS.items() if name.startswith(prefix)), 1.0)
     headings = [it for it in _BLOCK.finditer(source.text) if it[1]]
@@ -104,5 +112,7 @@ def _sections(name: str, source: Source) -> Iterator[tuple[str, float, str, str,
         text = source.text[found.end() : end]
         if name == _GLOSSARY:
             text = _OTHER_WORDS.sub("", text)
+        defined = _joined_names(" ".join(_FIRST_CELL.findall(text)))
+        words = " ".join([other_words.get(link, ""), *defined])
         text = _MARKUP.sub("", _LINK.sub(r"\1", text))
-        yield link, weight, source.title, heading, " ".join(text.split())
+        yield link, weight, source.title, heading, " ".join(text.split()), words

@@ -172,6 +172,7 @@ def test_words_that_a_section_does_not_use_find_it_first():
     index = Index(SOURCES)
     expected = {
         "how long is history kept": "/docs/jobs/logs#retention",
+        "CRONCORD_NODE": "/docs/reference/scripts#script-variables",
         "maintenance window": "/docs/jobs/calendars",
         "snooze": "/docs/jobs/pausing#muting",
         "alert after N failures": "/docs/reference/alerts#getting-fewer-messages",
