@@ -217,6 +217,7 @@ def _queue(state: ClusterState, delivery: Delivery) -> None:
 
 
 def _queue_below_level_7(state: ClusterState, delivery: Delivery) -> None:
+    """Drop the oldest delivery of a full queue. A backlog is no problem at these feature levels."""
     state.deliveries[delivery.id] = delivery
     while len(state.deliveries) > PENDING_MAX:
         oldest = state.deliveries[next(iter(state.deliveries))]

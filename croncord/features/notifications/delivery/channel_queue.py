@@ -32,6 +32,7 @@ from croncord.state.notifications.outbox import INCIDENTS
 from croncord.state.state import ClusterState
 
 COMBINE_AFTER: Final = timedelta(minutes=1)
+"""Routine deliveries are combined only once the first of them has waited this long."""
 _CATCH_UP_SECONDS: Final = 300.0
 """A backlog that the channel can take in this time is not combined, so that it keeps its output."""
 PATIENCE_SECONDS: Final = 4.0

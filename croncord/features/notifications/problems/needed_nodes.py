@@ -2,6 +2,9 @@
 
 Such runs are only a line in the channel's next message. A node alert never replaces a late alert or
 a deadline alert. If the job's script fails afterward, that is a new problem, which is sent at once.
+
+An alert stands for a job's runs only if they needed that node, the channel has received the alert,
+and the alert named the job, which has not been edited since.
 """
 
 from collections.abc import Iterable

@@ -29,6 +29,7 @@ Their recoveries are sent with the last of them, or with the channel's next upda
 After this time, a recovery causes an update itself.
 """
 UPDATE_WAIT: Final = timedelta(minutes=1)
+"""The least wait for an update. The message that a node is back waits this long for its jobs."""
 NEWS_INTERVAL: Final = timedelta(minutes=9)
 """News arrives within ten minutes. The last one is for the leader's check and a node's return."""
 REPETITION_INTERVALS: Final = (timedelta(minutes=10), timedelta(hours=1))
@@ -49,7 +50,11 @@ class Batch(NamedTuple):
 
 
 class _Group:
-    """A channel's problems with one cause."""
+    """A channel's problems with one cause.
+
+    While the channel has not accepted a message, later news about the same problems wait. If that
+    message is dropped, the channel gets their current state instead.
+    """
 
     def __init__(self, rows: list[Reported], queued: Container[str], named: Container[str]) -> None:
         self.name, self._named = rows[0].group, named
