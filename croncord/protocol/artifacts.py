@@ -179,7 +179,7 @@ def make_executable(file: Path) -> None:
 def name_of_directory(run: Run) -> str:
     """Return the directory name for a run's artifacts: the job name, or else the job ID.
 
-    The ID is used if the name is too long, `.` or `..`.
+    The ID is used if the name is longer than 255 bytes, `.` or `..`.
     """
     is_plain = run.job not in {".", ".."} and len(run.job.encode()) <= PART_BYTES_MAX
     return run.job if is_plain else run.job_id

@@ -108,6 +108,9 @@ class StrandedRuns:
         A change of `target.every_node`, `for_each`, `rollout`, `wait_for`, `parameters` or the approval
         settings is always a conflict. A new script or container is one for a retry, and for a rollout
         with canaries. New `tags` are one for a run that a user or webhook requested.
+
+        It is also a conflict if the run's one node has left the target, if the run was approved for the
+        old version, if its requester may no longer set its variables, or below feature level 6.
         """
         node = run.required_node
         if node and not is_in_target(job.spec.target, self._state.nodes, node):

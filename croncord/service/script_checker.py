@@ -164,6 +164,8 @@ class ScriptWarnings:
     The node that responds checks the syntax with its own shells and Python. The warnings appear on the
     job's page, in the CLI, and in plans, bulk edits and imports. A git source shows them once it has
     applied the commit.
+
+    It does not check other languages, or the syntax of a newer Python than its own.
     """
 
     def __init__(self, checker: ScriptChecker, caller: str) -> None:

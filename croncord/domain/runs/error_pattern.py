@@ -38,7 +38,11 @@ _VARIABLE: Final = re.compile(
 
 
 def failure_digest(run: Run) -> str:
-    """Return a digest of how a run ended, and of its error."""
+    """Return a digest of how a run ended, and of its error.
+
+    Failed runs have the same cause if their exit code and their error are equal, ignoring times, counts
+    and IDs.
+    """
     ending = run.state, run.reason, run.exit_code, run.signal
     if run.state not in DIAGNOSED_STATES:
         node = (run.node or run.target) if run.reason is Reason.NODE_DOWN else ""

@@ -49,7 +49,8 @@ def work_durations_ms(rows: Iterable[Mapping[str, Any]]) -> list[int]:
 def duration_ms(run: Run | Attempt) -> int | None:
     """Return how long the script ran. Of a lost one, only the time of its discovery is known.
 
-    A lost run therefore has no duration, and charts and metrics of durations omit it.
+    A lost run therefore has no duration, and charts and metrics of durations omit it. Its
+    `finished_at` is the time at which it was marked as lost, such as the next boot after a crash.
     """
     return None if run.state is RunState.LOST else ms_between(run.started_at, run.finished_at)
 

@@ -129,7 +129,9 @@ log = logging.getLogger(__name__)
 ALARM_SECONDS = 5.0
 RETRY_SECONDS = 1.0
 RESULTS_WITHIN = timedelta(seconds=10)
-"""How long a new leader waits for the results of runs that ended before its election."""
+"""How long a new leader waits for the results of runs that ended before its election.
+
+Only then does it alert about their duration or deadline."""
 
 
 class Notifier:

@@ -1,7 +1,8 @@
 """Finds the lines of a log that contain one of the job's `fail_on_text` or `warn_on_text`.
 
 It reads each stream after masking and before the log limit. So a line never shows a secret, and it
-is found even if the log drops it. Like masking, it looks through escape sequences.
+is found even if the log drops it. Like masking, it looks through escape sequences. A text that
+is part of a secret never matches there.
 
 Imported by the shim: standard library only.
 """
