@@ -200,7 +200,8 @@ def _start_like_cron(order: Order, kind: str, account: Account, script: Prepared
         order["directory_is_wanted"] = True  # cronie runs nothing without the home directory
     elif _CRONS_DIRECTORY.is_dir():
         order["fallback_directory"] = str(_CRONS_DIRECTORY)
-    # Commands that search the process list depend on seeing their own line there.
+    # Commands that search the process list, such as `pgrep -f`, depend on seeing their own line there.
+    # A script with one line after `#!` and the job's SHELL is therefore started with `-c`.
     shell = order["environment"]["SHELL"]
     first, _, line = script.content.removesuffix(b"\n").partition(b"\n")
     if first == f"#!{shell}".encode() and b"\n" not in line and len(line) < _ARGUMENT_BYTES_MAX:
