@@ -462,7 +462,7 @@ class SetBack(Value, frozen=True, kw_only=True):
     done: tuple[datetime, ...] = ()
     """Scheduled times that ran shortly before the change and do not recur."""
     has_missed: Annotated[bool, since(6)] = False
-    """Whether one of the last of those times was missed, as when a clock jumps ahead."""
+    """Whether one of the last five of those times was missed, as when a clock jumps ahead."""
 
 
 class JobRights(Value, frozen=True, kw_only=True):
