@@ -39,7 +39,11 @@ _log = logging.getLogger(__name__)
 
 _SNAPSHOT_ASK_SECONDS: Final = 0.5
 _ANSWERS_WITHIN: Final = 3
-"""In heartbeat intervals, so 0.3 seconds. A member that has not responded for longer may be down."""
+"""In heartbeat intervals, so 0.3 seconds. A member that has not responded for longer may be down.
+
+The leader claims a manual or urgent run only for a member that has responded within this time, and
+whose connection has not closed.
+"""
 _watched = attrgetter(
     "role", "leader", "term", "has_quorum", "members", "is_expelled", "superseded_by"
 )

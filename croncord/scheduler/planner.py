@@ -313,6 +313,8 @@ def early_claims(
 
     This covers the runs that are due within `ahead`. A node's own claim takes two more round trips
     to the leader. Between distant nodes, a job that runs every second cannot afford them.
+
+    `ahead` is at most one second. A run that is claimed for a host that has just failed becomes `lost`.
     """
     if not state.has(Rule.CLAIM_DUE_RUNS):
         return []

@@ -17,6 +17,7 @@ from croncord.tls.caller import NODE_PROTOCOL
 from croncord.tls.node_certificate import NodeTls
 
 HANDSHAKE_SECONDS: Final = 5.0
+"""A connection on the HTTP port is closed if its TLS handshake takes longer."""
 HANDSHAKES_MAX: Final = 256
 """Limit for pending handshakes. Beyond it, the oldest is closed."""
 _SHUTDOWN_SECONDS: Final = 1.0

@@ -35,7 +35,10 @@ def is_main_process_of_container() -> bool:
 
 
 def raise_open_files() -> None:
-    """Raise the soft open file limit to the hard limit, since each connection needs a file."""
+    """Raise the soft open file limit to the hard limit, since each connection needs a file.
+
+    Without permission to raise it, the node keeps its current limit and logs it.
+    """
     soft, hard = _OPEN_FILES
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
