@@ -1,13 +1,14 @@
 """argparse helpers: a parser with suggestions, subcommands with examples, argument types."""
 
 import argparse
+import re
 import sys
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
-from croncord.cli.command_tree import Rejected, current_names, verbs_of
+from croncord.cli.command_tree import Rejected, current_names, options_of, verbs_of
 from croncord.cli.hints import argument_hint
 from croncord.net.addresses import DEFAULT_URL
 from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
@@ -88,6 +89,9 @@ class Parser(argparse.ArgumentParser):
         try:
             found, rest = self.parse_known_args(words, namespace)
         except Rejected as rejected:
+            if option := _option_whose_value_conflicts(rejected, words):
+                listing = f"Run `{rejected.command.prog} {_HELP_ALL}` to list the options."
+                self.fail(f"unrecognized arguments: {option}", listing)
             self.fail(rejected.message, argument_hint(self, words, self.program))
         if rest:
             # An unquoted `*` has become the names of all files in the directory.
@@ -167,6 +171,14 @@ class Parser(argparse.ArgumentParser):
             return {"basic commands": basic, "more commands": [*listed.values()], **sections}
         rank = {self._positionals.title: -2, COMMON_OPTIONS: -1, "commands": -1, _CONNECTION: 1}
         return dict(sorted(sections.items(), key=lambda section: rank.get(section[0], 0)))
+
+
+def _option_whose_value_conflicts(rejected: Rejected, words: Sequence[str]) -> str:
+    """argparse takes the value of an unknown option for an argument, and may blame that instead."""
+    if "not allowed with argument" not in rejected.message:
+        return ""
+    known = options_of(rejected.command)
+    return next((it for it in words if re.fullmatch(r"--[\w-]+", it) and it not in known), "")
 
 
 def choose_common_options(parser: argparse.ArgumentParser, options: str) -> None:

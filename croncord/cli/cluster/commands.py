@@ -105,8 +105,8 @@ def _print_limits(reply: LabelLimits) -> None:
 def _print_held(level: LevelView) -> None:
     if level.agreed == level.newest:
         echo(
-            "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
-            "To roll back the last upgrade, restore a backup."
+            "Feature level held for the next upgrade. All features of this release are already enabled. "
+            "To roll back to a release that lacks any of them, restore a backup."
         )
     else:
         echo(

@@ -104,6 +104,11 @@ def test_without_an_exact_command_the_hint_leads_to_the_fix(capsys, line, hint):
     assert "Did you mean" not in printed
 
 
+def test_an_unknown_option_is_named_although_its_value_looks_like_a_file(capsys):
+    printed = output(capsys, "job try --node n2 --command id", 2)
+    assert printed.startswith("error: unrecognized arguments: --node\n")
+
+
 @pytest.mark.parametrize("line", ["--token s3 kill a", "kill a --token s3", "kill a --token=s3"])
 def test_a_hint_does_not_repeat_the_token(capsys, line):
     printed = output(capsys, line, 2)
