@@ -72,8 +72,8 @@ async def test_a_coming_scheduled_time_is_said_to_be_in_the_future():
     assert told.kind == "future"
     assert told.next.at == "2026-11-24T12:01:00.000Z"
     assert told.next.text == (
-        "The next run is scheduled for 2026-11-24 12:01:00 UTC, on one of n1, n3 "
-        "(selected by the least_loaded strategy); 3 of 3 nodes match, 2 available for new runs."
+        "The next run is scheduled for 2026-11-24 12:01:00 UTC, on one of n1, n3; "
+        "3 of 3 nodes match, 2 available for new runs."
     )
 
 
