@@ -91,7 +91,7 @@ async def _shoot(browser: Browser, link: str) -> None:
     await _save(page, "bulk-edit", height=520)
 
     await page.goto("/jobs/new")
-    typed = {"Name": "disk-usage", "Script": "df -h", "Schedule": "weekdays 8:00"}
+    typed = {"Name": "free-space", "Script": "df -h", "Schedule": "weekdays 8:00"}
     for label, text in typed.items():
         await page.get_by_label(label, exact=True).fill(text)
     await page.get_by_text("0 8 * * 1-5").first.wait_for()
