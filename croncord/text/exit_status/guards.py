@@ -5,7 +5,6 @@ if none of its work ran, with `NOTHING_TO_DO`, or with 0 if its filter had nothi
 
 `_GUARDS` lists the guards, which commands such as `cd`, `export` and `sleep` may precede.
 
-- `GUARD || exit 0; work` has nothing to do if the guard is false, and `GUARD || work` if it is true.
 - `cd DIR && grep -q WORD FILE && work` still fails if the directory or the file is missing.
 - `flock -n LOCK work | logger` has nothing to do for a held lock only in an adopted job.
 - `flock -n LOCK work; report` stays unchanged.
