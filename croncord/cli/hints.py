@@ -284,11 +284,18 @@ def _with_other_argument(
         return
     at = len(words) - 1 - words[::-1].index(unknown)
     before, after = words[:at], words[at + 1 :]
-    if not unknown.startswith("-"):
-        for it in _options_for_value(unknown, words):
-            if it in options and it not in words:
-                yield [*before, it, unknown, *after]
+    if unknown.startswith("-"):
+        yield from _with_other_option(command, before, unknown, after)
         return
+    for it in _options_for_value(unknown, words):
+        if it in options and it not in words:
+            yield [*before, it, unknown, *after]
+
+
+def _with_other_option(
+    command: argparse.ArgumentParser, before: Words, unknown: str, after: Words
+) -> Iterator[Words]:
+    options = options_of(command)
     option, equals, value = unknown.partition("=")
     word = option.lstrip("-")
     if equals:

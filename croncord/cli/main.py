@@ -198,13 +198,15 @@ def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
     noun = word.removesuffix("s")
     if word in nouns or noun not in nouns:
         return [word]
-    lacks_verb = not rest or (rest[0].startswith("-") and rest[0] not in HELP_OPTIONS)
-    verb = "list" if lacks_verb else rest[0]
+    has_verb = bool(rest) and not rest[0].startswith("-")
+    verb = rest[0] if has_verb else "list"
     verbs = verbs_of(verbs_of(noun_parser(nouns[noun], verb))[noun])
-    if lacks_verb and "list" in verbs:
+    if has_verb:
+        # `runs backup` must not get the hint of `run backup`, which starts the job.
+        return [noun if verb in verbs else word]
+    if "list" in verbs and not {*rest[:1]} & {*HELP_OPTIONS}:
         return [noun, "list"]
-    is_unknown = not verb.startswith("-") and not lacks_verb and verb not in verbs
-    return [noun if verbs and not is_unknown else word]
+    return [noun if verbs else word]
 
 
 def _parser_for(words: list[str], nouns: Nouns, root: Parser) -> Parser:

@@ -174,7 +174,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def _option_whose_value_conflicts(rejected: Rejected, words: Sequence[str]) -> str:
-    """argparse takes the value of an unknown option for an argument, and may blame that instead."""
+    """Return an unknown option whose value argparse has blamed as an argument; else empty."""
     if "not allowed with argument" not in rejected.message:
         return ""
     known = options_of(rejected.command)

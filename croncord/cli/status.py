@@ -89,24 +89,29 @@ def _print_heading(cluster: ClusterView) -> None:
 def _problem_lines(cluster: ClusterView, problems: Sequence[OpenProblem]) -> Iterator[str]:
     """Describe the first causes of the unacknowledged problems, and count the rest."""
     needing_attention = [it for it in problems if not it.acknowledged_at]
-    keys = {it.key for it in needing_attention}
-    causes: dict[tuple[str, str], list[OpenProblem]] = {}
-    for it in needing_attention:
-        if it.caused_by not in keys:
-            # Jobs that fail with one error share their lines.
-            cause = (it.summary, it.detail) if it.kind == "failure" else (it.key, "")
-            causes.setdefault(cause, []).append(it)
+    causes = _by_cause(needing_attention)
     # Below a heading such as "n2 is down", other problems would read like its consequences.
-    has_other_cause = any(group[0].kind != "nodes" for group in causes.values())
+    has_other_cause = any(group[0].kind != "nodes" for group in causes)
     if has_other_cause and cluster.problems_title not in ("", health_of(cluster).title):
         yield from ("", cluster.problems_title)
-    for group in [*causes.values()][:_CAUSES_SHOWN]:
+    for group in causes[:_CAUSES_SHOWN]:
         affected = sorted({it.name for it in needing_attention if it.caused_by == group[0].key})
         yield from _cause_lines(group, affected)
     if len(causes) > _CAUSES_SHOWN or len(problems) == _ITEMS_READ:
         yield "  For the other problems: croncord problem list"
     elif acknowledged := [*dict.fromkeys(it.name for it in problems if it.acknowledged_at)]:
         yield f"  Acknowledged: {named(acknowledged)}"
+
+
+def _by_cause(problems: Sequence[OpenProblem]) -> list[list[OpenProblem]]:
+    """Group the jobs that fail with one error, and leave out the consequences of a listed problem."""
+    keys = {it.key for it in problems}
+    groups: dict[tuple[str, str], list[OpenProblem]] = {}
+    for it in problems:
+        if it.caused_by not in keys:
+            cause = (it.summary, it.detail) if it.kind == "failure" else (it.key, "")
+            groups.setdefault(cause, []).append(it)
+    return [*groups.values()]
 
 
 def _cause_lines(group: Sequence[OpenProblem], affected: Sequence[str]) -> Iterator[str]:
