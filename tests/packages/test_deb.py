@@ -47,7 +47,7 @@ def test_package_installs_on_bare_debian_and_runs_the_first_job_of_the_readme(pa
     assert re.search(r"hello .*succeeded", output), output
     assert "owner: croncord" in lines
     assert "# Write scripts" in lines
-    assert {"served jobs/scripts", "served search?q=shebang"} <= set(lines)
+    assert {"served start/scripts", "served search?q=shebang"} <= set(lines)
     version = package.name.split("_")[1].removesuffix("+deb12").replace("~", ".")
     assert f"croncord {version}" in lines
 

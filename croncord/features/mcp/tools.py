@@ -124,7 +124,11 @@ async def list_problems(call: Call[args.ListFailures]) -> Json:
     return {"problems": Page(problems), **pick(page, "total next_cursor")}
 
 
-@_tool("read", args.ListFailures, "List the open failures: work that failed and has not succeeded since.")
+@_tool(
+    "read",
+    args.ListFailures,
+    "List the open failures: work that failed and has not succeeded since.",
+)
 async def list_failures(call: Call[args.ListFailures]) -> Json:
     page = await call.services.failures.list(call.caller, FailuresQuery(**asdict(call.input)))
     if not page.items:

@@ -259,7 +259,10 @@ def test_the_feature_level_can_be_held_indefinitely_to_allow_a_rollback(croncord
     assert f"feature level  1 of {LEVEL}: will rise shortly\n" in croncord("cluster", "status")[1]
     node.state.level = LEVEL
     assert f"feature level  {LEVEL}\n" in croncord("cluster", "status")[1]
-    assert "To roll back to a release that lacks any of them, restore a backup" in croncord("cluster", "hold-level")[1]
+    assert (
+        "To roll back to a release that lacks any of them, restore a backup"
+        in croncord("cluster", "hold-level")[1]
+    )
 
 
 def test_a_response_of_an_older_release_is_evaluated_by_the_cli():
