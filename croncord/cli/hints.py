@@ -215,8 +215,12 @@ def argument_hint(parser: argparse.ArgumentParser, words: Sequence[str], program
     if option.startswith("--") and len(family) > 1:
         return f"Similar options: {', '.join(family)}."
     if option.startswith("-"):
-        return f"Run `{command.prog} --help-all` to list the options."
+        return options_hint(command)
     return _usage(command)
+
+
+def options_hint(command: argparse.ArgumentParser) -> str:
+    return f"Run `{command.prog} --help-all` to list the options."
 
 
 def not_found_hint(parser: argparse.ArgumentParser, words: Words, program: str) -> str:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 
 from croncord.cli.command_tree import Rejected, current_names, options_of, verbs_of
-from croncord.cli.hints import argument_hint
+from croncord.cli.hints import argument_hint, options_hint
 from croncord.net.addresses import DEFAULT_URL
 from croncord.text.parsing import parse_bytes, parse_list, parse_pair, parse_seconds
 
@@ -90,8 +90,7 @@ class Parser(argparse.ArgumentParser):
             found, rest = self.parse_known_args(words, namespace)
         except Rejected as rejected:
             if option := _option_whose_value_conflicts(rejected, words):
-                listing = f"Run `{rejected.command.prog} {_HELP_ALL}` to list the options."
-                self.fail(f"unrecognized arguments: {option}", listing)
+                self.fail(f"unrecognized arguments: {option}", options_hint(rejected.command))
             self.fail(rejected.message, argument_hint(self, words, self.program))
         if rest:
             # An unquoted `*` has become the names of all files in the directory.

@@ -8,7 +8,8 @@ from typing import Any, Final, Literal
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import echo, paint, print_json
+from croncord.cli.cluster.health import coloured
+from croncord.cli.output import echo, print_json
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.http import Transport
 from croncord.domain.health import HealthCheck, named
@@ -32,7 +33,6 @@ _NODES_SHOWN: Final = 8
 _TEXT_COLUMNS: Final = 100
 _ERROR_COLUMNS: Final = 150
 _MAY_HAVE_ENDED: Final = "; that node is down, so the run may have ended"
-_COLOURS: Final = {"ok": "green", "warning": "yellow", "bad": "red"}
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -76,7 +76,7 @@ def _print(lines: Iterable[str]) -> None:
 
 def _print_heading(cluster: ClusterView) -> None:
     health = health_of(cluster)
-    echo(paint(fmt.printable(health.title), _COLOURS[health.verdict]))
+    echo(coloured(health.title, health))
     if not has_leader(cluster):
         _print(_check_lines([it for it in health.checks if it.check == "quorum"]))
     if cluster.paused:

@@ -15,7 +15,11 @@ _SIMILAR_SHOWN: Final = 3
 
 def print_health_summary(health: Health) -> None:
     """Print the health summary, coloured by severity."""
-    echo(paint(fmt.printable(f"{health.title}: {health.detail}"), _MARKS[health.verdict][1]))
+    echo(coloured(f"{health.title}: {health.detail}", health))
+
+
+def coloured(text: str, health: Health) -> str:
+    return paint(fmt.printable(text), _MARKS[health.verdict][1])
 
 
 def print_checks(checks: Sequence[HealthCheck], *, advise: bool) -> None:
