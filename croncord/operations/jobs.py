@@ -485,6 +485,7 @@ class JobWarningList(View, frozen=True, kw_only=True):
     """How that entry conflicts with the job; empty if it does not."""
     schedule_summary: ScheduleSummary | None = None
     """Null without a schedule."""
+    is_cluster_paused: bool = False
 
 
 class NotifyDefaultsQuery(ReadInput, frozen=True, kw_only=True):

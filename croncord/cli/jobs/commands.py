@@ -210,7 +210,7 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
     if args.json:
         print_with_warnings(reply, remarks.warnings)
     else:
-        echo(_summary(job, datetime.now(UTC)))
+        echo(_summary(job, datetime.now(UTC), is_cluster_paused=remarks.is_cluster_paused))
         if quiet := _quiet(job, datetime.now(UTC)):
             echo(f"It is {quiet}")
         if job.problems:
@@ -237,7 +237,7 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         note_warnings(remarks.warnings)
 
 
-def _summary(job: ops.JobAnswer, now: datetime) -> str:
+def _summary(job: ops.JobAnswer, now: datetime, *, is_cluster_paused: bool) -> str:
     name = fmt.cell(job.name)
     if job.paused:
         return f"{name} is paused."
@@ -245,6 +245,8 @@ def _summary(job: ops.JobAnswer, now: datetime) -> str:
         return f"{name} is a heartbeat job: it runs elsewhere and reports to a ping URL."
     if job.running:
         return f"{name} has {fmt.plural(job.running, 'active run')}."
+    if job.next_run and is_cluster_paused:
+        return f"{name} skips its scheduled runs while the cluster is paused."
     if job.next_run:
         when = fmt.relative(job.next_run, now)
         if when.endswith(" ago"):  # for example, without a quorum

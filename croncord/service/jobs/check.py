@@ -84,6 +84,7 @@ class JobCheck:
             adopted_from=origin,
             conflict=conflict,
             schedule_summary=await self._summary(job),
+            is_cluster_paused=state.paused,
         )
 
     @implements(ops.GET_NOTIFY_DEFAULTS)

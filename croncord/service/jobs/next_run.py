@@ -97,7 +97,7 @@ def explain_job_status(
     runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
     for run in runs[:_RUNS_SHOWN]:
         if run.state is RunState.RUNNING:
-            steps.append(_running(run))
+            steps.append(_running(state, run))
         else:
             steps.append(waits_for(state, run, now, leader, node_reports, caller=caller))
     if len(runs) > _RUNS_SHOWN:
@@ -157,10 +157,13 @@ def _external_status(state: ClusterState, job: Job) -> Iterator[Step]:
             yield Step(at=url.begun_at, text=text)
 
 
-def _running(run: Run) -> Step:
+def _running(state: ClusterState, run: Run) -> Step:
     since = run.started_at or run.claimed_at
     text = f"Run {run.id} is running on {run.node}"
     text += f" since {when(since)}." if since else "."
+    node = state.nodes.get(run.node or "")
+    if node is not None and not node.up:
+        text += " That node is down, so the run may have ended."
     return Step(at=since, text=text, node=run.node)
 
 

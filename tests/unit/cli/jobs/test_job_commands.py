@@ -18,6 +18,14 @@ def script(tmp_path):
     return str(path)
 
 
+def test_show_promises_no_next_run_while_the_cluster_is_paused(croncord, node):
+    node.do(node.backend.job("backup", schedule="0 3 1 1 *"))
+    assert croncord("job", "show", "backup")[1].startswith("backup runs next in ")
+    assert croncord("cluster", "pause")[0] == 0
+    first_line = croncord("job", "show", "backup")[1].partition("\n")[0]
+    assert first_line == "backup skips its scheduled runs while the cluster is paused."
+
+
 def test_a_workflow_step_is_listed_with_its_upstream_job(croncord, node):
     node.do(node.backend.job("extract", schedule="0 1 * * *"))
     assert croncord("job", "create", "load", "--command", "true", "--after", "extract")[0] == 0

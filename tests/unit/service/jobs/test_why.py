@@ -12,7 +12,7 @@ from croncord.domain.runs.explanation import explain_reason, explain_run
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.calendars import PutCalendar
-from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.approvals import DecideApproval
@@ -61,6 +61,14 @@ async def test_a_scheduled_run_that_is_running_names_the_node():
     told = await cluster.why(at(60))
     assert told.summary == f"The run is in progress on {run.node}."
     assert f"Run {run.id} is running on {run.node}" in told.now[0].text
+
+
+async def test_a_running_run_whose_node_is_down_may_have_ended():
+    cluster, run = launched()
+    assert "is down" not in (await cluster.why(at(60))).now[0].text
+    cluster.do(MarkNodes(at=cluster.now, term=cluster.term, down=(run.node,)))
+    told = await cluster.why(at(60))
+    assert any(it.text.endswith("That node is down, so the run may have ended.") for it in told.now)
 
 
 async def test_a_pending_scheduled_run_says_what_it_waits_for():
