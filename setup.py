@@ -5,10 +5,13 @@ installs each release with its own locked dependencies.
 
 The compiled shim is built if there is a C compiler and `CRONCORD_COMPILED` is not 0. Its file name
 includes the architecture. Nodes on other architectures use the Python shim, so one wheel fits all hosts.
+
+This file keeps to the syntax of Python 3.6, so that it can tell the user that their Python is too old.
 """
 
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
@@ -19,6 +22,21 @@ from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
 ROOT = Path(__file__).resolve().parent
+
+
+def refuse_old_python() -> None:
+    """Exit with the remedy. pip checks `requires-python` only after it has run this file."""
+    project = (ROOT / "pyproject.toml").read_text(encoding="utf-8")
+    major, minor = re.search(r'requires-python = ">=(\d+)\.(\d+)"', project).groups()
+    if sys.version_info < (int(major), int(minor)):
+        sys.exit(
+            f"CronCord needs Python {major}.{minor} or newer, not {platform.python_version()}: "
+            "install a newer one, such as python3.12, and create the virtual environment again "
+            "with `python3.12 -m venv --clear DIRECTORY`."
+        )
+
+
+refuse_old_python()
 sys.path.insert(0, str(ROOT / "deploy"))
 
 import build_version as versions  # noqa: E402

@@ -13,7 +13,7 @@ croncord_index_url: ""        # package index to use instead of pip's default
 croncord_use_lock_file: true  # false: take the newest allowed dependencies from the index, not the locked ones
 croncord_release: ""          # roll back to this release, which must still be installed on the hosts
 croncord_keep_releases: 3     # number of releases to retain on a host, including the current one
-croncord_python: null         # 3.11 or newer, with the venv module; by default, new releases use python3
+croncord_python: null         # 3.11 or newer, with the venv module; by default python3, or python3.N if that is too old
 croncord_venv_package: python3-venv  # installed on Debian-based systems if the venv module is missing
 croncord_install_git: false   # install git and ssh on members; git sources need them
 

@@ -1,14 +1,34 @@
 ---
 # Builds the virtual environment of a release beside the running one.
-- name: Check the Python version and the venv module
+- name: Find a Python that is new enough
+  ansible.builtin.command:
+    argv: "{{ ['sh', '-c', croncord_find_python, 'sh'] + croncord_pythons }}"
+  vars:
+    croncord_find_python: |
+      for python; do
+        "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$python" && break
+      done
+      exit 0
+  register: croncord_python_found
+  changed_when: false
+
+- name: Check that the host has such a Python
+  ansible.builtin.fail:
+    msg: >-
+      CronCord needs Python 3.11 or newer, which {{ croncord_pythons[0] }} on this host is not:
+      install a newer one, such as python3.12, and
+      {{ 'set croncord_python to it' if croncord_python else 'run the playbook again' }}.
+  when: croncord_interpreter | length == 0
+
+- name: Check the architecture, the Python version and the venv module
   ansible.builtin.command:
     argv:
       - "{{ croncord_interpreter }}"
       - -c
       - |
-        import sys
-        assert sys.version_info >= (3, 11), "CronCord requires Python 3.11 or newer, found " + sys.version
+        import platform, sys
         print("%d.%d" % sys.version_info[:2])
+        print(platform.machine())
         try:
             import ensurepip, venv
         except ImportError:
@@ -134,7 +154,8 @@
   ansible.builtin.fail:
     msg: >-
       The wheelhouse lacks a library for this host's Python or architecture. Build it with
-      `make wheelhouse WHEELHOUSE_PYTHON={{ croncord_python_look.stdout_lines[0] }}`. {{ croncord_pip_result.stderr }}
+      `make wheelhouse WHEELHOUSE_PYTHON={{ croncord_python_look.stdout_lines[0] }}
+      WHEELHOUSE_ARCH={{ croncord_python_look.stdout_lines[1] }}`. {{ croncord_pip_result.stderr }}
   when: croncord_pip_result.rc != 0
 
 - name: Check that the croncord command runs, remove the wheels and mark the release as complete

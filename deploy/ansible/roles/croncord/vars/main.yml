@@ -19,7 +19,10 @@ croncord_wheel_name: >-
      if croncord_wheel_look.stat.checksum is defined else '' }}
 croncord_wanted_release: "{{ croncord_release or croncord_package_name or croncord_wheel_name or croncord_version }}"
 croncord_home: "{{ croncord_found.home }}"
-croncord_interpreter: "{{ croncord_python or 'python3' }}"
+croncord_pythons: >-
+  {{ [croncord_python] if croncord_python
+     else ['python3', 'python3.12', 'python3.13', 'python3.14', 'python3.15', 'python3.11'] }}
+croncord_interpreter: "{{ croncord_python_found.stdout }}"
 croncord_wheels: "{{ croncord_home }}/wheels"
 croncord_wheelhouse_path: "{{ croncord_wheelhouse | expanduser | realpath }}"
 croncord_package_differs: >-
