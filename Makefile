@@ -1,19 +1,28 @@
 # Everything a newcomer needs: `make demo` and `make test`. Both set up what they use.
 
-PYTHON ?= $(shell command -v python3.11 || command -v python3)
+MINIMUM_PYTHON = $(shell sed -n 's/^requires-python = ">=\([0-9.]*\)".*/\1/p' pyproject.toml)
+# $(call is_new_enough,PYTHON) runs the program, because pyenv also has commands for versions that are not active.
+is_new_enough = $(1) -c 'import sys; sys.exit(sys.version_info < tuple(map(int, "$(MINIMUM_PYTHON)".split("."))))' 2>/dev/null
+
+PYTHON ?= $(shell for it in python3.11 python3 python3.12 python3.13 python3.14 python3.15; do \
+            $(call is_new_enough,$$it) && command -v $$it && exit; done; echo python3)
 VENV   ?= .venv
 BIN    := $(VENV)/bin
 
 BROWSERS := chromium chromium-headless-shell chromium-driver firefox-esr webkit2gtk-driver xvfb fonts-dejavu-core
 
-WHEELHOUSE_PYTHON ?= 3.11
+WHEELHOUSE_PYTHON ?= $(MINIMUM_PYTHON)
 WHEELHOUSE_ARCH   ?= $(shell uname -m)
 
 # The systems that packages are made for, and their Python.
 PYTHON_OF_deb12       := 3.11
 PYTHON_OF_deb13       := 3.13
 PYTHON_OF_ubuntu24.04 := 3.12
+PYTHON_OF_ubuntu26.04 := 3.14
+PYTHON_OF_el9         := 3.12
+PYTHON_OF_el10        := 3.12
 DEB_SYSTEM := $(or $(addprefix deb,$(DEBIAN))$(addprefix ubuntu,$(UBUNTU)),deb12)
+RPM_SYSTEM := el$(or $(RHEL),9)
 
 # The tiers; docs/internals/testing.md explains the markers. The gate is all that is neither `slow` nor `full`.
 BASIC       := (smoke or not (heavy or full or simulation or cluster or browser or hostile or guard))
@@ -217,44 +226,63 @@ wheel: $(VENV)/bin/python  ## build the wheel into dist/
 sdist: $(VENV)/.packaged  ## build the source distribution into dist/
 	$(LOCKED) $(BIN)/python -m build --quiet --sdist
 
+# Each package fills the wheelhouse itself, because `make deb rpm` needs wheels for two versions of Python.
+TARGET_HOST     = --python $(WHEELHOUSE_PYTHON) --machine $(WHEELHOUSE_ARCH)
+FILL_WHEELHOUSE = $(LOCKED) $(BIN)/python deploy/packages/wheelhouse.py "$$(ls -t dist/croncord-*.whl | head -1)" wheelhouse \
+	$(TARGET_HOST) $(addprefix --lock ,$(LOCK))
+
 wheelhouse: wheel  ## wheels for hosts without internet, into wheelhouse/
 	$(PIP) install packaging
-	$(LOCKED) $(BIN)/python deploy/packages/wheelhouse.py "$$(ls -t dist/croncord-*.whl | head -1)" wheelhouse \
-	  --python $(WHEELHOUSE_PYTHON) --machine $(WHEELHOUSE_ARCH) $(addprefix --lock ,$(LOCK))
+	$(FILL_WHEELHOUSE)
 
 ifneq ($(filter deb,$(MAKECMDGOALS)),)
   ifndef PYTHON_OF_$(DEB_SYSTEM)
     $(error There is no package for $(strip $(addprefix DEBIAN=,$(DEBIAN)) $(addprefix UBUNTU=,$(UBUNTU))). \
-      Use one of DEBIAN=12, DEBIAN=13 and UBUNTU=24.04)
+      Use one of DEBIAN=12, DEBIAN=13, UBUNTU=24.04 and UBUNTU=26.04)
+  endif
+endif
+ifneq ($(filter rpm,$(MAKECMDGOALS)),)
+  ifndef PYTHON_OF_$(RPM_SYSTEM)
+    $(error There is no package for RHEL=$(RHEL). Use one of RHEL=9 and RHEL=10)
   endif
 endif
 
 deb: WHEELHOUSE_PYTHON = $(PYTHON_OF_$(DEB_SYSTEM))
-deb: $(VENV)/.packaged wheelhouse  ## a package for Debian 12 into dist/; for other systems add DEBIAN=13 or UBUNTU=24.04
-	$(BIN)/python deploy/packages/build.py deb --python $(WHEELHOUSE_PYTHON) --release $(DEB_SYSTEM)
+deb: $(VENV)/.packaged wheel  ## a package for Debian 12 into dist/; or add DEBIAN=13, UBUNTU=24.04 or UBUNTU=26.04
+	$(FILL_WHEELHOUSE)
+	$(BIN)/python deploy/packages/build.py deb $(TARGET_HOST) --release $(DEB_SYSTEM)
 
-rpm: WHEELHOUSE_PYTHON = 3.11
-rpm: $(VENV)/.packaged wheelhouse  ## a package for Red Hat Enterprise Linux 9 into dist/; needs rpmbuild
-	$(BIN)/python deploy/packages/build.py rpm --python $(WHEELHOUSE_PYTHON) --release el9
+# With --jobs, this waits for the .deb, which uses the same directory.
+rpm: | $(filter deb,$(MAKECMDGOALS))
+rpm: WHEELHOUSE_PYTHON = $(PYTHON_OF_$(RPM_SYSTEM))
+rpm: $(VENV)/.packaged wheel  ## a package for Red Hat Enterprise Linux 9 into dist/; or add RHEL=10; needs rpmbuild
+	$(FILL_WHEELHOUSE)
+	$(BIN)/python deploy/packages/build.py rpm $(TARGET_HOST) --release $(RPM_SYSTEM)
 
 release:  ## the wheel, the sdist and all packages of this commit, with checksums, into dist/release/
 	PYTHON=$(PYTHON) deploy/packages/release.sh
 
 lock: $(VENV)/bin/python  ## upgrade the libraries in constraints.txt; for one library: make lock ONLY=NAME
 	$(PIP) install uv
-	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --universal --python-version 3.11 --no-annotate \
+	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --universal --python-version $(MINIMUM_PYTHON) --no-annotate \
 	  $(if $(ONLY),$(addprefix --upgrade-package ,$(ONLY)),--upgrade) \
 	  --custom-compile-command 'make lock' --output-file constraints.txt
 
 # Without python3-venv, `venv` fails only after it has created this target, so check first.
 $(VENV)/bin/python:
+	@$(call is_new_enough,$(PYTHON)) || { \
+	  echo "CronCord needs Python $(MINIMUM_PYTHON) or newer, which $(PYTHON) is not:" \
+	    "install a newer one, such as python3.12, and run make again$(if $(filter file,$(origin PYTHON)),, with PYTHON set to it)." >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { \
-	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q python3-venv; \
-	  else echo "Needs the venv module: sudo apt-get install python3-venv" >&2; exit 1; fi; }
-	@$(PYTHON) -m venv $(VENV)
+	  package=$$($(PYTHON) -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])'); \
+	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q $$package; \
+	  else echo "Needs the venv module: sudo apt-get install $$package" >&2; exit 1; fi; }
+	@$(PYTHON) -m venv $(VENV) || { rm -f $@; exit 1; }
 
 # The editable install reports the version of the commit that was checked out when make last ran.
 version-stamp: | $(VENV)/bin/python
+	@$(call is_new_enough,$(BIN)/python) || { \
+	  echo "CronCord needs Python $(MINIMUM_PYTHON) or newer, which $(BIN)/python is not: delete $(VENV), and run make again." >&2; exit 1; }
 	@$(BIN)/python deploy/build_version.py --stamp
 
 # Each of these is one pip call, which installs the checkout with its extras.

@@ -7,7 +7,6 @@ Python. Nothing has to be compiled on the target system. The SBOM is in the pack
 import argparse
 import gzip
 import os
-import platform
 import shutil
 import subprocess
 import sys
@@ -23,6 +22,8 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 HOME = Path("usr/lib/croncord")
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+PACKERS = {"deb": ("dpkg-deb", "dpkg"), "rpm": ("rpmbuild", "rpm")}
+"""The program that packs each kind, and the Debian package that has it."""
 START = f"""#!/{HOME}/bin/python
 import sys
 
@@ -35,17 +36,23 @@ sys.exit(main())
 def main() -> None:
     """Build the package into `dist`."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("kind", choices=["deb", "rpm"])
+    parser.add_argument("kind", choices=PACKERS)
     parser.add_argument("--python", required=True, help="target Python version, such as 3.11")
+    parser.add_argument(
+        "--machine", required=True, choices=ARCHITECTURES, help="target architecture"
+    )
     parser.add_argument(
         "--release", required=True, help="target distribution, such as deb12 or el9"
     )
     parser.add_argument("--wheelhouse", type=Path, default=ROOT / "wheelhouse")
     args = parser.parse_args()
+    packer, provider = PACKERS[args.kind]
+    if not shutil.which(packer):
+        sys.exit(f"{packer} is missing. On Debian: sudo apt-get install {provider}")
     os.umask(0o022)  # the modes of the staged files are those in the package
     with tempfile.TemporaryDirectory() as temporary:
         tree = Path(temporary, "tree")
-        install_program(tree / HOME, args.python, args.wheelhouse)
+        install_program(tree / HOME, args.python, args.machine, args.wheelhouse)
         version = version_in(tree / HOME)
         site = next((tree / HOME).glob("lib/*/site-packages"))
         sbom = sbom_of(site, ROOT / "pyproject.toml", version)
@@ -56,15 +63,14 @@ def main() -> None:
         version = version.replace(".dev", "~dev")
         build = build_deb if args.kind == "deb" else build_rpm
         (ROOT / "dist").mkdir(exist_ok=True)
-        package = build(tree, version, args.release, args.python)
+        package = build(tree, version, args.release, args.python, args.machine)
         write(Path(f"{package}.cdx.json"), sbom)
         print(package)  # noqa: T201
 
 
-def install_program(home: Path, python: str, wheelhouse: Path) -> None:
-    """Make a virtual environment for that Python, which need not be on this machine."""
+def install_program(home: Path, python: str, machine: str, wheelhouse: Path) -> None:
+    """Make a virtual environment for that Python and architecture, which may differ from this host's."""
     site = home / "lib" / f"python{python}" / "site-packages"
-    machine = platform.machine()
     platforms = [f"--platform=manylinux_2_28_{machine}", f"--platform=manylinux2014_{machine}"]
     choice = ["--only-binary=:all:", f"--python-version={python}", *platforms]
     # Install the whole wheelhouse: pip would select dependencies for this Python, not the target's.
@@ -124,11 +130,11 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
     write_compressed(tree / "usr/share/man/man1/croncord.1.gz", texts["croncord.1"])
 
 
-def build_deb(tree: Path, version: str, release: str, python: str) -> Path:
+def build_deb(tree: Path, version: str, release: str, python: str, machine: str) -> Path:
     """Pack the tree with Debian's own tool."""
     control = tree / "DEBIAN"
     size = sum(path.lstat().st_size for path in tree.rglob("*") if path.is_file()) // 1024
-    architecture = ARCHITECTURES[platform.machine()]
+    architecture = ARCHITECTURES[machine]
     facts = (HERE / "deb/control").read_text()
     about = facts.format(
         version=f"{version}+{release}", architecture=architecture, kibibytes=size, python=python
@@ -145,7 +151,7 @@ def build_deb(tree: Path, version: str, release: str, python: str) -> Path:
     return package
 
 
-def build_rpm(tree: Path, version: str, release: str, python: str) -> Path:
+def build_rpm(tree: Path, version: str, release: str, python: str, machine: str) -> Path:
     """Pack the tree with rpmbuild."""
     defined = {
         "_topdir": tree.parent / "rpmbuild",
@@ -159,11 +165,18 @@ def build_rpm(tree: Path, version: str, release: str, python: str) -> Path:
         "use_source_date_epoch_as_buildtime": 1,
         "clamp_mtime_to_source_date_epoch": 1,
     }
-    for older in (ROOT / "dist").glob(f"croncord-*.{release}.{platform.machine()}.rpm*"):
+    for older in (ROOT / "dist").glob(f"croncord-*.{release}.{machine}.rpm*"):
         older.unlink()
     options = [f"--define={name} {value}" for name, value in defined.items()]
-    run("rpmbuild", "-bb", "--quiet", *options, str(HERE / "croncord.spec"))
-    return next((ROOT / "dist").glob(f"croncord-{version}-1.{release}.*.rpm"))
+    run(
+        "rpmbuild",
+        "-bb",
+        "--quiet",
+        f"--target={machine}-linux",
+        *options,
+        str(HERE / "croncord.spec"),
+    )
+    return ROOT / "dist" / f"croncord-{version}-1.{release}.{machine}.rpm"
 
 
 def write(path: Path, text: str, *, mode: int = 0o644) -> None:

@@ -4,6 +4,10 @@
 %global __brp_python_bytecompile %{nil}
 %global __requires_exclude_from ^/usr/lib/croncord/
 %global __provides_exclude_from ^/usr/lib/croncord/
+# Prints the library directories of a package for another Python, such as the el9 packages for 3.11.
+%global other_libraries find /usr/lib/croncord/lib -mindepth 1 -maxdepth 1 ! -name python%{wanted_python}
+# Scripts keep running, and the new release adopts them.
+%global restart systemctl try-restart croncord.service || echo "croncord: the service failed to restart; run 'croncord doctor' to find the cause"
 
 Name:           croncord
 Version:        %{wanted_version}
@@ -24,13 +28,21 @@ cp -a %{staged}/. %{buildroot}/
 
 %post
 /usr/lib/croncord/set-up
-if [ $1 -eq 1 ]; then
+if [ $1 -eq 1 ] && [ -e /etc/croncord/croncord.toml.rpmsave ]; then
+  echo "croncord: the service is not started yet. To restore the configuration of the earlier installation, run as root:"
+  echo "  mv /etc/croncord/croncord.toml.rpmsave /etc/croncord/croncord.toml"
+  echo "  systemctl enable --now croncord"
+elif [ $1 -eq 1 ]; then
   echo "croncord: the service is not started yet. Run one of these commands as root:"
   echo "  croncord cluster init              on the first host of a cluster"
   echo "  croncord join URL --token TOKEN    on each further host; 'croncord cluster join-token' prints it"
   echo "  systemctl enable --now croncord    for a single node that listens on localhost only"
 fi
-if [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+  # rpm is about to delete the running node's modules, and the transaction may end minutes later.
+  if [ -n "$(%{other_libraries})" ]; then %{restart}; fi
+fi
 
 %preun
 if [ $1 -eq 0 ]; then
@@ -47,9 +59,11 @@ if [ $1 -eq 0 ]; then
 fi
 
 %posttrans
-# Scripts keep running, and the new release adopts them.
-if [ -d /run/systemd/system ]; then
-  systemctl try-restart croncord.service || echo "croncord: the service failed to restart; run 'croncord doctor' to find the cause"
+if [ -n "$(%{other_libraries})" ]; then
+  # The node has already restarted. Only the modules that were compiled after the installation are left.
+  %{other_libraries} -exec rm -rf {} +
+elif [ -d /run/systemd/system ]; then
+  %{restart}
 fi
 
 %files

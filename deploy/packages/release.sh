@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 umask 022
-unset CRONCORD_BUILD_VERSION CRONCORD_COMPILED DPKG_DEB_COMPRESSOR_LEVEL MAKEFLAGS DEBIAN UBUNTU
+unset CRONCORD_BUILD_VERSION CRONCORD_COMPILED DPKG_DEB_COMPRESSOR_LEVEL MAKEFLAGS DEBIAN UBUNTU RHEL
 
 fail() { echo "make release: $*" >&2; exit 1; }
 need() { command -v "$1" >/dev/null || fail "$1 is missing. On Debian: sudo apt-get install $2"; }
@@ -13,6 +13,8 @@ need git git
 need "${CC:-cc}" 'gcc libc6-dev'
 need dpkg-deb dpkg
 need rpmbuild rpm
+[ -z "${WHEELHOUSE_ARCH:-}" ] || [ "$WHEELHOUSE_ARCH" = "$(uname -m)" ] ||
+  fail "a release includes the compiled shim. Run this command on a host whose architecture is $WHEELHOUSE_ARCH."
 [ -e .git ] || fail "this directory is not a git clone. Clone the repository, and check out the release."
 changes=$(git status --porcelain --untracked-files=all)
 [ -z "$changes" ] || fail "these files differ from the commit. Commit or remove them."$'\n'"$changes"
@@ -33,7 +35,9 @@ build wheel sdist
 build --old-file=wheel deb DEBIAN=12
 build --old-file=wheel deb DEBIAN=13
 build --old-file=wheel deb UBUNTU=24.04
-build --old-file=wheel rpm
+build --old-file=wheel deb UBUNTU=26.04
+build --old-file=wheel rpm RHEL=9
+build --old-file=wheel rpm RHEL=10
 
 archive() {
   tar --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$@" |

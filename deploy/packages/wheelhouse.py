@@ -77,7 +77,24 @@ def fetch(wanted: dict[str, str], directory: Path, python: str, machine: str) ->
         target = [f"--platform=manylinux{it}_{machine}" for it in ("_2_28", "2014")]
         target.append(f"--python-version={python}")
         environment = {**os.environ, "PIP_CONSTRAINT": ""}  # its markers would be the host's
-        subprocess.run([*pip, *download, *target, *binaries], check=True, env=environment)  # noqa: S603
+        done = subprocess.run([*pip, *download, *target, *binaries], check=False, env=environment)  # noqa: S603
+        if done.returncode != 0:
+            sys.exit(
+                f"Cannot download the wheels for Python {python} on {machine}. Check the package "
+                "index, WHEELHOUSE_PYTHON, and WHEELHOUSE_ARCH, which must be x86_64 or aarch64."
+            )
+
+
+def warn_without_shim(wheel: Path, machine: str) -> None:
+    """Warn if the wheel has no compiled shim for the target architecture."""
+    with zipfile.ZipFile(wheel) as archive:
+        if f"croncord/node/compiled/zygote-{machine}" in archive.namelist():
+            return
+    sys.stderr.write(
+        f"warning: this build has no compiled shim for {machine}, so nodes will use the Python "
+        f"shim, which takes more CPU time and memory. To include it, build on an {machine} host "
+        "that has a C compiler.\n"
+    )
 
 
 def main() -> None:
@@ -108,6 +125,7 @@ def main() -> None:
         }
         pending = found - seen
         seen |= found
+    warn_without_shim(args.wheel, args.machine)
 
 
 if __name__ == "__main__":

@@ -26,13 +26,13 @@ def refusal(tmp_path):
     shutil.copy(ROOT / "deploy/packages/release.sh", script)
     commit(tmp_path / "clone")
     (tmp_path / "bin").mkdir()
-    for name in ("bash", "dirname", "git"):
+    for name in ("bash", "dirname", "git", "uname"):
         (tmp_path / "bin" / name).symlink_to(shutil.which(name))
     for name in TOOLS:
         (tmp_path / "bin" / name).symlink_to(shutil.which("false"))
 
-    def release():
-        variables = environment(PATH=str(tmp_path / "bin"), CC="cc")
+    def release(**more):
+        variables = environment(PATH=str(tmp_path / "bin"), CC="cc", **more)
         done = subprocess.run([script], env=variables, capture_output=True, text=True, check=False)
         assert done.returncode == 1
         return done.stderr
@@ -51,6 +51,10 @@ def test_release_refuses_uncommitted_files(refusal, tmp_path):
     assert "Commit or remove them.\n?? new.py" in refusal()
 
 
+def test_release_refuses_another_architecture(refusal):
+    assert "on a host whose architecture is riscv64" in refusal(WHEELHOUSE_ARCH="riscv64")
+
+
 @pytest.mark.slow
 @needs("cc")
 @needs("rpmbuild")
@@ -61,7 +65,8 @@ def test_two_clones_release_identical_files(tmp_path):
         run("make", "release", f"PYTHON={sys.executable}", cwd=clone)
     release = full / "dist/release"
     checked = run("sha256sum", "--check", tmp_path / "shallow/dist/release/SHA256SUMS", cwd=release)
-    debs = ("*+deb12_*.deb", "*+deb13_*.deb", "*+ubuntu24.04_*.deb")
-    for pattern in ("*.whl", "*.tar.gz", "croncord-chart-*.tgz", *debs, "*.rpm"):
+    debs = ("*+deb12_*.deb", "*+deb13_*.deb", "*+ubuntu24.04_*.deb", "*+ubuntu26.04_*.deb")
+    rpms = ("*.el9.*.rpm", "*.el10.*.rpm")
+    for pattern in ("*.whl", "*.tar.gz", "croncord-chart-*.tgz", *debs, *rpms):
         (file,) = release.glob(pattern)
         assert f"{file.name}: OK" in checked

@@ -1,6 +1,7 @@
 """constraints.txt locks what pyproject.toml requires, and a wheelhouse has the target's dependencies."""
 
 import re
+import subprocess
 import sys
 import tomllib
 import zipfile
@@ -95,3 +96,18 @@ def test_wheelhouse_without_a_lock_file_has_the_newest_versions(collect):
 def test_wheelhouse_refuses_an_outdated_lock_file(collect, old, new):
     with pytest.raises(SystemExit, match="make lock"):
         collect("3.11", PINS.replace(old, new))
+
+
+@pytest.mark.parametrize(("machine", "warns"), [("x86_64", False), ("aarch64", True)])
+def test_wheelhouse_warns_if_the_shim_is_for_another_architecture(tmp_path, capsys, machine, warns):
+    with zipfile.ZipFile(tmp_path / "croncord.whl", "w") as archive:
+        archive.writestr("croncord/node/compiled/zygote-x86_64", "")
+    wheelhouse.warn_without_shim(tmp_path / "croncord.whl", machine)
+    assert (f"no compiled shim for {machine}" in capsys.readouterr().err) == warns
+
+
+def test_wheelhouse_names_the_architectures_if_a_wheel_is_missing(tmp_path, monkeypatch):
+    failure = subprocess.CompletedProcess([], returncode=1)
+    monkeypatch.setattr(subprocess, "run", lambda *_, **__: failure)
+    with pytest.raises(SystemExit, match=r"on armv7l\. .* x86_64 or aarch64"):
+        wheelhouse.fetch({"cffi": "cffi==2"}, tmp_path, "3.11", "armv7l")
