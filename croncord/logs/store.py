@@ -14,10 +14,9 @@ from typing import Any, Final, TypeVar
 
 from croncord.errors import StoreError
 from croncord.logs.output.blocks import DamagedFileError
-from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_corruption, next_step
+from croncord.storage.lmdb_env import Environment, LmdbError, is_corruption, next_step
 from croncord.storage.lock_table import DATA_FILE
 
-TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512
 
 _Result = TypeVar("_Result")
@@ -56,6 +55,11 @@ class Reading:
     def count(self, table: str) -> int:
         count: int = self._transaction.stat(db=self._tables[table])["entries"]
         return count
+
+    def page_bytes(self, table: str) -> int:
+        """Return the page size, which is that of the host that created the file."""
+        size: int = self._transaction.stat(db=self._tables[table])["psize"]
+        return size
 
     def used_bytes(self, table: str) -> int:
         """Return the size of the pages that a table occupies."""
@@ -96,14 +100,7 @@ class Store:
     Any thread may read; only one at a time may write.
     """
 
-    def __init__(
-        self,
-        path: Path,
-        tables: Sequence[str],
-        *,
-        map_bytes: int = TEBIBYTE,
-        read_only: bool = False,
-    ) -> None:
+    def __init__(self, path: Path, tables: Sequence[str], *, read_only: bool = False) -> None:
         self.path = path
         self._file = str(path / DATA_FILE)
         is_new = False
@@ -112,7 +109,7 @@ class Store:
                 path.mkdir(parents=True, mode=0o700)
                 is_new = True
             self._environment = Environment(
-                path, tables, map_bytes=map_bytes, readers_max=READERS_MAX, read_only=read_only
+                path, tables, readers_max=READERS_MAX, read_only=read_only
             )
             if is_new:
                 sync_directory(path)
@@ -147,11 +144,6 @@ class Store:
             )
         if size > seen:
             self._size_seen = max(size, self._size_seen)
-
-    @property
-    def map_bytes(self) -> int:
-        """The maximum size; less than requested if address space is limited."""
-        return self._environment.map_bytes
 
     @contextmanager
     def read(self) -> Iterator[Reading]:
@@ -198,8 +190,7 @@ class Store:
 def _store_error(error: Exception, path: Path) -> StoreError:
     if is_corruption(error):
         return DamagedFileError(f"{path} is corrupted: {error}", hint=_DAMAGED_HINT)
-    problem = "is full" if isinstance(error, MapFull) else f"cannot be used: {error}"
-    return StoreError(f"{path} {problem}", hint=next_step(error, path))
+    return StoreError(f"{path} cannot be used: {error}", hint=next_step(error, path))
 
 
 def sync_directory(path: Path) -> None:

@@ -40,9 +40,6 @@ from croncord.storage.lmdb_env import (
 from croncord.storage.lock_table import has_data
 from croncord.storage.truncation import is_truncated
 
-MAP_BYTES: Final = 16 * 1024**3
-"""Maximum size of the journal. The file is sparse and grows as needed."""
-
 QUIET_SECONDS: Final = 1.0
 """The tail is folded when nothing was written for this long."""
 
@@ -108,13 +105,7 @@ class LmdbJournal(EntryLog):
     is corrupted or missing.
     """
 
-    def __init__(
-        self,
-        directory: Path,
-        *,
-        map_bytes: int = MAP_BYTES,
-        patience: DiskRetryPolicy | None = None,
-    ) -> None:
+    def __init__(self, directory: Path, *, patience: DiskRetryPolicy | None = None) -> None:
         super().__init__()
         self._directory = directory
         self._patience = patience or DiskRetryPolicy()
@@ -130,9 +121,7 @@ class LmdbJournal(EntryLog):
             raise self._damaged("the file 'data.mdb' is truncated")
         try:
             publish_directory(directory.parent)
-            self._env = Environment(
-                directory, ["entries", "meta"], map_bytes=map_bytes, readers_max=4, readahead=False
-            )
+            self._env = Environment(directory, ["entries", "meta"], readers_max=4, readahead=False)
         except (LmdbError, OSError) as error:
             os.close(self._lock)
             raise self._open_error(error) from error
@@ -329,12 +318,8 @@ class LmdbJournal(EntryLog):
         while True:
             try:
                 self._write_all(generation)
-            except MapFull as error:
-                raise StoreError(
-                    f"The Raft journal in {self._directory} has reached its maximum size",
-                    hint="Snapshots normally keep the journal small. Check the daemon log for an earlier snapshot "
-                    "error.",
-                ) from error
+            except MapFull:
+                continue  # the next transaction has more room
             except (LmdbError, OSError) as error:
                 write_error = self._write_error(error)
                 if not self._patience.goes_on(write_error, is_full=is_full(error)):

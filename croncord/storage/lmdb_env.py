@@ -1,7 +1,10 @@
 """LMDB environments and error classification. No other module imports `lmdb`.
 
-It uses engine 0.9 and syncs every commit. The map is much larger than the disk, because it costs
-only address space and growing it later would invalidate open readers.
+It uses engine 0.9 and syncs every commit.
+
+A map covers its file and some room to grow. All maps share the process's address space, which is
+only 512 GiB on some arm64 kernels. Enlarging a map would invalidate its transactions, so that
+happens while there is none, long before the room is used up.
 
 If writing the meta page fails, LMDB restores the old state and rejects all operations until the
 file is reopened (`MDB_PANIC`). The file is intact, so this module reopens it as soon as no
@@ -10,6 +13,8 @@ transaction uses it.
 
 import errno
 import os
+import resource
+import shutil
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -18,13 +23,15 @@ from typing import Any, Final
 
 import lmdb
 
-from croncord.storage.lock_table import LockTable, lock_table
+from croncord.storage.lock_table import DATA_FILE, LockTable, lock_table
 
 LmdbError = lmdb.Error
 MapFull = lmdb.MapFullError
 
-_FALLBACK_MAP_BYTES: Final = (1 << 36, 1 << 33, 1 << 31, 1 << 30)
-"""Tried in order if address space is limited (small hosts, `ulimit -v`)."""
+ROOM_BYTES_MAX: Final = 4 << 30
+_ROOM_BYTES_MIN: Final = 16 << 20
+_ADDRESS_SHARES: Final = 64
+"""A node has up to about 20 maps, so their room takes a third of a limited address space."""
 _BUSY_SECONDS: Final = 10.0
 _BROKEN: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
 _NO_SPACE: Final = {errno.ENOSPC, errno.EDQUOT}
@@ -40,21 +47,21 @@ class Environment:
         path: Path,
         tables: Sequence[str],
         *,
-        map_bytes: int,
         readers_max: int,
         readahead: bool = True,
         read_only: bool = False,
     ) -> None:
         """Open the environment. Raises LmdbError or OSError."""
         self._path, self._names = path, tables
-        self._map_bytes, self._readers_max = map_bytes, readers_max
+        self._readers_max = readers_max
+        self._room_bytes = _room_bytes(path)
         self._readahead, self._read_only = readahead, read_only
         self._changed = threading.Condition()
         self._users = 0
         self._is_closed = False
         self._lock_table: LockTable | None = None
         self._environment: Any = None
-        """None after a panic, until the next transaction reopens it."""
+        """None after a panic or a failure to enlarge the map, until the next transaction reopens it."""
         self.tables: dict[str, Any] = {}
         """Table handles. Look them up inside a transaction, because reopening replaces them."""
         self._open()
@@ -77,46 +84,53 @@ class Environment:
             environment.close()
             raise
         self._environment, self._lock_table = environment, table
+        self._page_bytes: int = environment.stat()["psize"]
 
     def _map(self, directory: str) -> Any:
-        smaller = (size for size in _FALLBACK_MAP_BYTES if size < self._map_bytes)
-        sizes = (self._map_bytes, *smaller)
-        for size in sizes:
-            try:
-                return lmdb.open(
-                    directory,
-                    map_size=size,
-                    max_dbs=len(self._names),
-                    max_readers=self._readers_max,
-                    mode=0o600,
-                    readonly=self._read_only,
-                    readahead=self._readahead,
-                    sync=True,
-                    metasync=True,
-                    writemap=False,
-                    lib_version=0,
-                )
-            except lmdb.MemoryError:
-                if size == sizes[-1]:
-                    raise
-        raise AssertionError("unreachable: the last size returns or raises")
+        return lmdb.open(
+            directory,
+            map_size=self._map_bytes(),
+            max_dbs=len(self._names),
+            max_readers=self._readers_max,
+            mode=0o600,
+            readonly=self._read_only,
+            readahead=self._readahead,
+            sync=True,
+            metasync=True,
+            writemap=False,
+            lib_version=0,
+        )
 
-    @property
-    def map_bytes(self) -> int:
-        """The capacity, which is smaller than requested if address space is limited."""
-        size: int = self._environment.info()["map_size"]
-        return size
+    def _map_bytes(self) -> int:
+        file = self._path / DATA_FILE
+        return self._room_bytes + (file.stat().st_size if file.exists() else 0)
+
+    def _keep_room(self) -> None:
+        """Enlarge the map if half of its room is used. Requires the lock, and no transaction."""
+        info = self._environment.info()
+        used_bytes = (info["last_pgno"] + 1) * self._page_bytes
+        if info["map_size"] - used_bytes >= self._room_bytes // 2:
+            return
+        try:
+            self._environment.set_mapsize(self._map_bytes())
+        except LmdbError:
+            self._environment.close()  # it has lost its old map
+            self._environment = None
+            raise
 
     @contextmanager
     def begin(self, *, write: bool = False) -> Iterator[Any]:
         """Yield a transaction that commits and syncs on exit, or aborts on an exception.
 
-        Raises LmdbError.
+        Raises LmdbError. After MapFull, the next transaction has more room.
         """
         transaction = self._begin(write=write)
         try:
             with transaction:
                 yield transaction
+        except MapFull:
+            self._room_bytes *= 2
+            raise
         finally:
             self._leave()
 
@@ -125,6 +139,8 @@ class Environment:
             with self._changed:
                 if self._environment is None:
                     self._open()
+                if not self._users:
+                    self._keep_room()
                 environment = self._environment
                 self._users += 1
             try:
@@ -183,6 +199,15 @@ class Environment:
             self._lock_table = None
 
 
+def _room_bytes(path: Path) -> int:
+    """Return how far a map reaches beyond its file. Raises OSError."""
+    room = min(ROOM_BYTES_MAX, shutil.disk_usage(path).total)
+    address_limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if address_limit != resource.RLIM_INFINITY:
+        room = min(room, address_limit // _ADDRESS_SHARES)
+    return max(room, _ROOM_BYTES_MIN)  # some file systems report a size of 0
+
+
 def _drain(descriptor: int) -> None:
     with os.fdopen(descriptor, "rb") as pipe:
         while pipe.read(1 << 20):
@@ -215,8 +240,13 @@ def _code(error: BaseException) -> int | None:
 
 def next_step(error: Exception, path: Path) -> str:
     """Return the hint for an error that is not corruption."""
-    if isinstance(error, (lmdb.MemoryError, lmdb.MapFullError)):
-        return "The process has hit its address space limit. Raise `ulimit -v`, or LimitAS= in the systemd unit."
+    if isinstance(error, MapFull):
+        return "The node enlarges the file's memory map and tries again."
+    if isinstance(error, lmdb.MemoryError):
+        return (
+            "The data files do not fit into the process's address space. Raise `ulimit -v`, or LimitAS= in the "
+            "systemd unit. If neither is set, the limit is the kernel's (512 GiB on some arm64 hosts): keep fewer runs and logs."
+        )
     if is_full(error):
         return f"Free up space on the disk that contains {path}."
     if _code(error) in _NO_ACCESS or isinstance(error, lmdb.ReadonlyError):

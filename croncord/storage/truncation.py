@@ -13,7 +13,6 @@ CRASHES = frozenset({-signal.SIGBUS, -signal.SIGSEGV, -signal.SIGABRT, -signal.S
 _PAGE_SIZE = struct.Struct("=40xI")
 _META = struct.Struct("=136xQQ")
 """Last page and transaction of a meta page, as LMDB 0.9 lays it out on 64-bit machines."""
-_PAGE_BYTES_MIN = 4096
 _EXIT_TRUNCATED = 3
 
 
@@ -48,13 +47,21 @@ def is_truncated(path: Path) -> bool:
     return status == _EXIT_TRUNCATED or status in CRASHES
 
 
+def _ends_inside_a_page(file: Path) -> bool:
+    with file.open("rb") as data:
+        first = data.read(_PAGE_SIZE.size)
+    if len(first) < _PAGE_SIZE.size:
+        return True
+    (page_size,) = _PAGE_SIZE.unpack(first)
+    return page_size == 0 or file.stat().st_size % int(page_size) != 0
+
+
 def has_used_pages(path: Path) -> bool:
     """Read all pages in use. This may crash the process instead of returning False."""
-    size = (path / DATA_FILE).stat().st_size
-    if size % _PAGE_BYTES_MIN:  # the rest of that page would read as zeros
+    if _ends_inside_a_page(path / DATA_FILE):  # the rest of that page would read as zeros
         return False
     try:
-        environment = Environment(path, [], map_bytes=size, readers_max=4, read_only=True)
+        environment = Environment(path, [], readers_max=4, read_only=True)
         environment.read_all_pages()
     except LmdbError as error:
         if is_resource_error(error):

@@ -1,6 +1,6 @@
 """Storage of log blocks in LMDB, split into pieces to limit fragmentation.
 
-A value over about 2,000 bytes needs contiguous pages of its own. After logs of many sizes have been
+A value over about half a page needs contiguous pages of its own. After logs of many sizes have been
 written and deleted, free pages are scattered and the file grows even when half of it is free. A
 block is therefore stored as pieces of exactly one page, and its remainder as small pieces that
 share pages. Under churn, the file is then 1.2 times the size of its contents instead of 1.6.
@@ -9,7 +9,7 @@ Keys:
 - log, offset: the first piece, with the block header
 - log, offset, piece number (two bytes, from 1): the other pieces
 
-A block that an earlier release stored in one piece is read the same way.
+A block in one piece, or in pieces of another size, is read the same way.
 """
 
 from collections.abc import Iterator
@@ -19,8 +19,7 @@ from croncord.logs.output.days import BLOCKS
 from croncord.logs.output.keys import BLOCK_KEY_BYTES
 from croncord.logs.store import Reading, Writing
 
-PAGE_BYTES: Final = 4080
-"""Capacity of a 4096-byte page that holds a single value."""
+PAGE_HEADER_BYTES: Final = 16
 PIECE_BYTES: Final = 500
 
 _NUMBER_BYTES: Final = 2
@@ -29,15 +28,16 @@ _NUMBER_BYTES: Final = 2
 def put_block(writing: Writing, key: bytes, value: bytes) -> None:
     """Store a block, replacing any with the same key."""
     writing.delete_prefix(BLOCKS, key)
-    for number, piece in enumerate(_pieces(value)):
+    page_capacity = writing.page_bytes(BLOCKS) - PAGE_HEADER_BYTES
+    for number, piece in enumerate(_pieces(value, page_capacity)):
         suffix = number.to_bytes(_NUMBER_BYTES, "big") if number else b""
         writing.put(BLOCKS, key + suffix, piece)
 
 
-def _pieces(value: bytes) -> Iterator[bytes]:
-    full = len(value) // PAGE_BYTES * PAGE_BYTES
-    for start in range(0, full, PAGE_BYTES):
-        yield value[start : start + PAGE_BYTES]
+def _pieces(value: bytes, page_capacity: int) -> Iterator[bytes]:
+    full = len(value) // page_capacity * page_capacity
+    for start in range(0, full, page_capacity):
+        yield value[start : start + page_capacity]
     for start in range(full, len(value), PIECE_BYTES):
         yield value[start : start + PIECE_BYTES]
 

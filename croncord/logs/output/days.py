@@ -37,7 +37,6 @@ _COMPACTED = "compacted-"
 """Name prefix of a complete copy that is about to replace its day."""
 _SLACK_BYTES = 256 * 1024
 _PIECES_AT_ONCE = 2000
-_MAP_BYTES = 1 << 38
 
 _log = logging.getLogger(__name__)
 
@@ -113,7 +112,7 @@ class Days:
         store = self._stores.get(name)
         if store is None:
             try:
-                store = self._stores[name] = _open(self._root / name)
+                store = self._stores[name] = self._open_making_room(self._root / name)
             except DamagedFileError as error:
                 self._set_aside(name, error.message)
                 raise
@@ -121,6 +120,16 @@ class Days:
         self._stores.move_to_end(name)
         self._users[store] = self._users.get(store, 0) + 1
         return store, self._generations[name]
+
+    def _open_making_room(self, path: Path) -> Store:
+        """Open an environment, at the expense of the idle days if necessary. Requires the lock."""
+        try:
+            return _open(path)
+        except DamagedFileError:
+            raise
+        except StoreError:
+            self._close_idle(keep=0)  # they hold address space and file descriptors
+            return _open(path)
 
     def _release(self, store: Store) -> None:
         with self._lock:
@@ -177,7 +186,11 @@ class Days:
                     return True
                 if shutil.disk_usage(self._root).free < 2 * used + _SLACK_BYTES:
                     return False
-                return _copy(store, copy, is_stopping) and self._swap(store, version, copy, old)
+                with self._lock:
+                    target = self._open_making_room(copy)
+                with closing(target):
+                    is_complete = _copy(store, target, is_stopping)
+                return is_complete and self._swap(store, version, copy, old)
         except OSError as error:
             raise StoreError(f"cannot compact {self._root / name}: {error}") from error
         finally:
@@ -236,22 +249,21 @@ class Days:
 def _open(path: Path) -> Store:
     if path.is_dir() and is_short(path) and is_damaged(path):
         raise DamagedFileError(f"{path} is corrupted", hint=DAMAGED_HINT)
-    return Store(path, [BLOCKS], map_bytes=_MAP_BYTES)
+    return Store(path, [BLOCKS])
 
 
-def _copy(source: Store, path: Path, is_stopping: Callable[[], bool]) -> bool:
+def _copy(source: Store, target: Store, is_stopping: Callable[[], bool]) -> bool:
     """Copy a day's blocks to a new environment. Return whether the copy is complete."""
     first = b""
-    with closing(Store(path, [BLOCKS], map_bytes=_MAP_BYTES)) as target:
-        while not is_stopping():
-            with source.read() as reading:
-                pieces = list(islice(reading.from_key(BLOCKS, first), _PIECES_AT_ONCE))
-            if not pieces:
-                return True
-            with target.write() as writing:
-                for key, piece in pieces:
-                    writing.put(BLOCKS, key, piece)
-            first = pieces[-1][0] + b"\0"
+    while not is_stopping():
+        with source.read() as reading:
+            pieces = list(islice(reading.from_key(BLOCKS, first), _PIECES_AT_ONCE))
+        if not pieces:
+            return True
+        with target.write() as writing:
+            for key, piece in pieces:
+                writing.put(BLOCKS, key, piece)
+        first = pieces[-1][0] + b"\0"
     return False
 
 

@@ -250,13 +250,15 @@ def test_a_journal_of_another_format_is_refused(tmp_path):
         LmdbJournal(tmp_path / "j")
 
 
-def test_a_full_journal_says_so_and_stays_refused(tmp_path):
-    journal = LmdbJournal(tmp_path / "j", map_bytes=256 * 1024)
-    journal.add(bytes(TAIL_BYTES), 1, 1)
-    for _ in range(2):
-        with pytest.raises(StoreError, match="maximum size"):
-            journal.sync()
+def test_an_entry_that_exceeds_the_map_is_stored(tmp_path, monkeypatch):
+    monkeypatch.setattr("croncord.storage.lmdb_env.ROOM_BYTES_MAX", 16 << 20)
+    journal = LmdbJournal(tmp_path / "j")
+    journal.add(bytes(40 << 20), 1, 1)
+    journal.sync()
     journal.close()
+    after = LmdbJournal(tmp_path / "j")
+    assert after.entries == [(bytes(40 << 20), 1, 1)]
+    after.close()
 
 
 def test_a_journal_larger_than_its_tail_is_read_back_whole(tmp_path):

@@ -2,8 +2,6 @@
 
 import re
 import shutil
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -188,22 +186,6 @@ def test_only_so_many_days_are_open_and_none_that_is_in_use_is_closed(tmp_path):
     with days.existing("blocks-20991231") as missing:
         assert missing is None
     days.close()
-
-
-def test_the_map_is_smaller_where_address_space_is_short(tmp_path):
-    program = f"""
-import resource
-from pathlib import Path
-from croncord.logs.store import Store
-resource.setrlimit(resource.RLIMIT_AS, (6 << 30, 6 << 30))
-store = Store(Path({str(tmp_path)!r}) / "s", ["t"])
-with store.write() as writing:
-    writing.put("t", b"k", b"v")
-with store.read() as reading:
-    print(store.map_bytes, reading.get("t", b"k"))
-"""
-    result = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
-    assert result.stdout.split() == [b"%d" % (1 << 31), b"b'v'"]
 
 
 def test_a_file_that_is_no_store_is_refused_with_advice(tmp_path):
