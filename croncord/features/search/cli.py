@@ -59,10 +59,12 @@ async def search_output(client: Transport, args: argparse.Namespace) -> int:
     filters |= await since_and_until(client, args)
     query = msgspec.convert(filters | {"q": args.pattern}, SearchQuery)
     items: list[Json] = []
+    pages: list[Found] = []
     while True:
         query = msgspec.structs.replace(query, limit=min(_PAGE, args.limit - len(items)))
         reply = await client.call(SEARCH_LOGS, query)
         page = reply.value
+        pages.append(page)
         items += reply.json["items"]
         if not args.json:
             _show(page.items)
@@ -71,10 +73,20 @@ async def search_output(client: Transport, args: argparse.Namespace) -> int:
         query = msgspec.structs.replace(query, cursor=page.next_cursor)
     if args.job and not items:
         await require_known_job(client, args.job)
+    totals = _totals(pages)
     if args.json:
-        print_json(reply.json | {"items": items})
-    _print_notes(page)
+        print_json(reply.json | totals | {"items": items})
+    _print_notes(msgspec.structs.replace(page, **totals))
     return 0 if items else 1
+
+
+def _totals(pages: list[Found]) -> Json:
+    """Add up the fields that describe only their own page."""
+    return {
+        "runs_searched": sum(it.runs_searched for it in pages),
+        "runs_not_searched": sum(it.runs_not_searched for it in pages),
+        "nodes_not_answering": sorted({name for it in pages for name in it.nodes_not_answering}),
+    }
 
 
 def _show(hits: list[Hit]) -> None:
@@ -92,4 +104,7 @@ def _print_notes(page: Found) -> None:
             f"note: these nodes did not respond to the search: {', '.join(page.nodes_not_answering)}"
         )
     if page.runs_not_searched:
-        note(f"note: the logs of {fmt.plural(page.runs_not_searched, 'run')} could not be searched")
+        note(
+            f"note: the logs of {fmt.plural(page.runs_not_searched, 'run')} could not be searched, "
+            "because no node that responded can read a copy; `croncord status` shows the nodes' problems"
+        )

@@ -14,6 +14,7 @@ from croncord.cli.runs.log_stream import Piece
 from croncord.cli.runs.logs import last_lines
 from croncord.domain.runs.record import Execution
 from croncord.errors import NoLeader
+from croncord.features.search.service import SearchService
 from tests.support.backend.services import STDERR
 from tests.support.waiting import HANG_SECONDS, eventually
 
@@ -345,6 +346,27 @@ def test_unknown_job_is_an_error_but_a_deleted_job_keeps_its_history(croncord, n
     assert croncord("job", "delete", "backup")[0] == 0
     assert run in croncord("run", "list", "--job", "backup")[1]
     assert croncord("run", "list", "--job", "backup", "--until", "7d")[0] == 0
+
+
+@pytest.mark.usefixtures("job")
+def test_a_search_reports_a_missing_log_of_an_earlier_page(croncord, node, monkeypatch):
+    monkeypatch.setattr("croncord.features.search.cli._PAGE", 1)
+    node.do(node.backend.ran("backup", b"needle 1\n"))
+    node.do(node.backend.ran("backup", b"needle 2\n"))
+    newest = node.do(node.backend.ran("backup", b"needle 3\n"))
+    holders = SearchService.holders
+    monkeypatch.setattr(
+        SearchService,
+        "holders",
+        lambda self, state, key, it: [] if key.run_id == newest else holders(self, state, key, it),
+    )
+    _, out, err = croncord("run", "search", "needle", "--json")
+    found = json.loads(out)
+    assert ([it["text"] for it in found["items"]], found["runs_not_searched"]) == (
+        ["needle 2", "needle 1"],
+        1,
+    )
+    assert "the logs of 1 run could not be searched, because" in err
 
 
 def start_program(*arguments):
