@@ -1,4 +1,4 @@
-"""Automatic increase of the cluster feature level once all members support the next one.
+"""Automatic increase of the cluster feature level once all nodes support the next one.
 
 Also registers the attributes of this node that feature level 1 cannot store.
 """

@@ -1,6 +1,6 @@
 """Sends this node's heartbeat to the leader every second and receives the node table's changes.
 
-A new leader gets a report immediately, because it assigns no runs to a node until it has one. In an
+A new leader gets a report immediately, because it prefers the nodes that have reported. In an
 idle cluster, every second report is omitted, which is still within the leader's timeouts.
 """
 

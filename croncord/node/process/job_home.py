@@ -1,6 +1,6 @@
 """A separate `HOME` for the scripts of a user whose home is the node's data directory, or who has none.
 
-The user's files stay reachable from both directories; `croncord/node/DESIGN.md` explains how.
+The user's files stay reachable from both directories; see `docs/internals/process-notes.md`.
 """
 
 import errno

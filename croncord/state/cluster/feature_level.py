@@ -99,7 +99,7 @@ def next_level(state: ClusterState) -> int:
 
 
 class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"):
-    """Raise the cluster feature level once all members support it."""
+    """Raise the cluster feature level once all nodes support it."""
 
     level: int
 
