@@ -53,6 +53,12 @@ PERIODIC = {
 """The interval in seconds and the options of each job. The last is due in the shortest restart."""
 EVERY_NODE = ("everywhere", "each-second")
 FAILING = {"broken-pinned": "--node node3", "broken-on-one": "--every-node"}
+ACKNOWLEDGED = {
+    "known-manual": "",
+    "known-yearly": "--schedule @yearly",
+    "known-repeating": "--schedule '@every 10s'",
+}
+"""Jobs that never succeed, and whose failures are acknowledged before the upgrade."""
 CHANNELS = {"chat": "slack", "hook": "webhook"}
 SLOW_START = """
 mkdir -p /run/systemd/system/croncord.service.d
@@ -94,6 +100,9 @@ class Cluster:
         self.phases = {}
         """When each phase began."""
         self.earlier_messages = {}
+        self.acknowledged = list(ACKNOWLEDGED)
+        if old_level == LEVEL_OF_0_5:
+            self.acknowledged.remove("known-repeating")  # there, each failure needs attention
 
     def install_old_release(self, old):
         new = builds.package()
@@ -141,8 +150,10 @@ class Cluster:
         self.hosts[2]("touch /var/lib/fault")
         for name, options in FAILING.items():
             self.create(name, options, "test ! -e /var/lib/fault")
+        for name in self.acknowledged:
+            self.create(name, f"--node node3 {ACKNOWLEDGED[name]}", "echo ERROR: known; exit 1")
         self.create("long", "--every-node", LONG)
-        for name in (*FAILING, "long"):
+        for name in (*FAILING, *self.acknowledged, "long"):
             self.first(f"croncord job run {name}")
         self.create("paused", "--schedule '@every 10s' --expect-within 1m --paused")
         for name, (seconds, options) in PERIODIC.items():
@@ -270,8 +281,15 @@ def old_cluster(request, lab):
     in_parallel(lambda step: step(), [cluster.adopt, cluster.create_jobs])
     cluster.wait_for_periodic_runs()
     wait_for(lambda: len(cluster.starts("long")) == 3, 60, "the long runs")
-    wait_for(lambda: all(len(cluster.messages(it)) >= 2 for it in CHANNELS), 60, "alerts")
-    assert sorted(cluster.events()) == sorted(("failure", it) for it in FAILING)
+    failed = [*FAILING, *cluster.acknowledged]
+
+    def have_alerted():
+        return all(job in str(cluster.messages(it)) for job in failed for it in CHANNELS)
+
+    wait_for(have_alerted, 120, "alerts")
+    assert set(cluster.events()) == {("failure", it) for it in failed}
+    for job in cluster.acknowledged:
+        cluster.first(f"croncord failure acknowledge --job {job} --note 'Known fault'")
     cluster.earlier_messages = {it: cluster.messages(it) for it in CHANNELS}
     return cluster
 
@@ -398,8 +416,11 @@ def test_long_runs_continued_and_kept_their_logs(cluster):
 
 def test_the_upgrade_has_opened_no_problem_and_closed_none(cluster):
     expected = [("failure", it) for it in FAILING] + [("adoption", it) for it in cluster.canaries]
-    found = [(it["kind"], it["name"]) for it in cluster.first.json("problem list")]
+    problems = cluster.first.json("problem list")
+    found = [(it["kind"], it["name"]) for it in problems if not it["acknowledged_by"]]
     assert sorted(found) == sorted(expected)
+    acknowledged = {it["name"]: it["note"] for it in problems if it["acknowledged_by"]}
+    assert acknowledged == dict.fromkeys(cluster.acknowledged, "Known fault")
 
 
 def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_old_leader):
@@ -426,7 +447,7 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
 
 def test_doctor_passes_and_warns_only_of_adoptions_by_0_5(cluster):
     cluster.first(f"croncord discover keep {shlex.join(cluster.canaries)} --yes")
-    assert cluster.first.json("problem list") == []
+    assert {it["name"] for it in cluster.first.json("problem list")} == {*cluster.acknowledged}
     lines = cluster.first("croncord doctor").stdout.splitlines()
     # The hosts share this machine's disk.
     warnings = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
