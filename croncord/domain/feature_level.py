@@ -208,6 +208,7 @@ class Rule(Enum):
     LATE_RESULTS = 7, "A late notification has the distinct outputs and errors of its runs"
     MISSING_ENTRIES = 7, "A host that lacks all of its adopted entries causes one alert"
     SCHEDULE_SUMMARIES = 7, "Every member accepts a job that still has its `schedule_summary`"
+    OVERTAKEN_RUNS = 7, "An autonomous run opens no failure if a later run has done its work"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

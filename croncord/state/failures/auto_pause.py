@@ -7,20 +7,14 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
-from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.failures.overtaken import is_overtaken
+from croncord.state.failures.reading import is_stopped_by_guard
 from croncord.state.state import ClusterState, FeatureTable
 
 _TRIGGERS_KEPT: Final = 10
 """Slow nodes can report on an earlier trigger after others have reported on a later one."""
 COUNTED_TRIGGERS = FeatureTable("counted_triggers", tuple[str, ...])
 """By ID of an every-node job, the workflow runs whose failure is already counted."""
-
-
-def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
-    """Whether an adopted entry's command did not start, so that it may still be broken."""
-    return (
-        run.had_no_work and state.has(Rule.IDLE_ADOPTED_JOBS) and run.job_id in ADOPTIONS.of(state)
-    )
 
 
 def is_uncounted(job: Job, run: Run) -> bool:
@@ -40,6 +34,8 @@ def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: boo
         counted.pop(job.id, None)
         return 0
     if status(run).broke == "no" or not counts_failure or is_uncounted(job, run):
+        return job.failures
+    if is_overtaken(state, job, run):
         return job.failures
     if is_per_node and run.shard_count > 1:
         known, trigger = counted.get(job.id, ()), f"{run.flow_id}/{run.inherited.generation}"

@@ -19,6 +19,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, backfill_key
 from croncord.domain.runs.status import status
+from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.state import ClusterState
 
 GIVEN_UP_WINDOW: Final = timedelta(hours=24)
@@ -71,6 +72,13 @@ def has_succeeded_since(state: ClusterState, job_id: str, since: datetime) -> bo
     """Whether the job has, with whatever work."""
     succeeded_at = state.result_of(job_id).succeeded_at
     return succeeded_at is not None and succeeded_at >= since
+
+
+def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
+    """Whether an adopted entry's command did not start, so that it may still be broken."""
+    return (
+        run.had_no_work and state.has(Rule.IDLE_ADOPTED_JOBS) and run.job_id in ADOPTIONS.of(state)
+    )
 
 
 def failing_job_set(state: ClusterState) -> AbstractSet[str]:

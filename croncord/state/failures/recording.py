@@ -30,7 +30,6 @@ from croncord.domain.runs.placement import cleared_scopes, is_in_target, overlap
 from croncord.domain.runs.record import Run, slots_overlap
 from croncord.domain.runs.status import status
 from croncord.state.cluster.awaited import is_returning
-from croncord.state.failures.auto_pause import is_stopped_by_guard
 from croncord.state.failures.backfill_results import count_in_backfill
 from croncord.state.failures.giving_up import (
     GIVEN_UP,
@@ -38,11 +37,13 @@ from croncord.state.failures.giving_up import (
     is_given_up_skip,
     with_routine_noted,
 )
+from croncord.state.failures.overtaken import is_overtaken
 from croncord.state.failures.reading import (
     backfill_of,
     failures_of,
     has_succeeded_since,
     is_failing,
+    is_stopped_by_guard,
     jobs_with_failures,
     new_failure,
     repeated_failure,
@@ -76,7 +77,7 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
         _correct(state, job, run, at)
     elif run.reason is Reason.DEPENDENCY_FAILED:
         _hold(state, job, run)
-    else:
+    elif not is_overtaken(state, job, run):
         _open_if_owed(state, job, run, at)
     return False
 

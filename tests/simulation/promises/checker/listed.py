@@ -20,6 +20,7 @@ class Setback(NamedTuple):
     at: float
     has_failed: bool
     """Whether the cluster can know that a script has failed."""
+    has_started: bool = True
 
     @property
     def work(self):
@@ -29,9 +30,15 @@ class Setback(NamedTuple):
 def owed_work(history, look, now):
     for it in _setbacks(history, look, now):
         successes = (done for done in history.successes(it.job_id) if done.value == it.value)
-        is_done = any(done.ended > it.at and it.node in ("", done.node) for done in successes)
+        is_done = any(_is_later(done, it) and it.node in ("", done.node) for done in successes)
         if not is_done and not _is_given_up(history, it):
             yield it
+
+
+def _is_later(success, setback):
+    """A host whose clock is ahead runs a later time before those that it misses are due."""
+    is_passed_over = success.is_autonomous and not setback.has_started
+    return success.ended > setback.at or (is_passed_over and (success.time or 0) > setback.at)
 
 
 def _setbacks(history, look, now):
@@ -46,7 +53,8 @@ def _setbacks(history, look, now):
         job = jobs.get(it.job_id)
         # A heartbeat job without a ping is late.
         if job and not job.is_heartbeat and _has_not_run(history, it):
-            yield Setback(it.job_id, it.target, it.value, it.run_id, it.time, has_failed=False)
+            work = it.job_id, it.target, it.value
+            yield Setback(*work, it.run_id, it.time, has_failed=False, has_started=False)
 
 
 def _has_failed(history, start, look, now):
@@ -106,6 +114,9 @@ def _is_given_up(history, setback):
 def _will_be_repeated(setup, job, setback):
     # Exception: at an older feature level, every acknowledgment gives its work up.
     if not setup.is_upgraded or job.paused_until == math.inf:
+        return False
+    # Exception: no schedule runs the job on a node that has not returned after a restore.
+    if setback.node in setup.awaited:
         return False
     upstream = (it for it in setup.jobs.values() if it.name == job.upstream)
     is_step = any(it.paused_until < math.inf for it in upstream)
