@@ -19,6 +19,7 @@ from croncord.state.commands import decode_command
 from croncord.state.envelope import unwrap
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.requests import AppliedRequests
+from croncord.state.runs.backlog import RecordBacklog
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.scheduling import DecideTicks
@@ -281,14 +282,14 @@ class Account:
         self.closed.setdefault(row.job_id, []).append((now, row))
         if row.state in (RunState.SKIPPED, RunState.MISSED):
             job, others = before.get(row.job_id, (self.state.jobs.get(row.job_id), ()))
-            seen = _seen_from(command, now)
+            seen = _seen_from(row, command, now)
             self.verdicts.append(
                 Verdict(
                     row=row,
                     at=command.at,
                     job=job,
                     paused=self._is_paused(row, job, command, now),
-                    cluster_paused=self.state.paused or self._just_paused("", command, now),
+                    cluster_paused=self.state.paused or self._just_paused("", row, command, now),
                     others=(
                         *(run for run in others if run.id != row.id),
                         *self._just_closed(row, command, now),
@@ -303,22 +304,25 @@ class Account:
     def _is_paused(self, row: Run, before: Job | None, command: Command, now: float) -> bool:
         after = self.state.jobs.get(row.job_id)
         paused = any(job is not None and job.spec.paused for job in (before, after))
-        return paused or self._just_paused(row.job_id, command, now)
+        return paused or self._just_paused(row.job_id, row, command, now)
 
-    def _just_paused(self, job_id: str, command: Command, now: float) -> bool:
+    def _just_paused(self, job_id: str, row: Run, command: Command, now: float) -> bool:
         """Whether a pause may not have ended yet when this was decided."""
-        return self.unpaused.get(job_id, float("-inf")) > _seen_from(command, now)
+        return self.unpaused.get(job_id, float("-inf")) > _seen_from(row, command, now)
 
     def _just_closed(self, row: Run, command: Command, now: float) -> list[Run]:
         """Runs that may still have been open when this was decided."""
         closed = self.closed.get(row.job_id, ())
-        return [run for at, run in closed if at > _seen_from(command, now) and run.id != row.id]
+        return [
+            run for at, run in closed if at > _seen_from(row, command, now) and run.id != row.id
+        ]
 
 
-def _seen_from(command: Command, now: float) -> float:
+def _seen_from(row: Run, command: Command, now: float) -> float:
     """What happened after this may have been unknown to who decided what is applied now."""
     # A reason is true if it held when the leader decided, which is before the commit.
-    return max(min(seconds(command.at), now), now - WAITED_SECONDS) - PLANNED_SECONDS
+    decided_at = row.decided_at if isinstance(command, RecordBacklog) else command.at
+    return max(min(seconds(decided_at), now), now - WAITED_SECONDS) - PLANNED_SECONDS
 
 
 def _short(row: Run) -> str:

@@ -13,7 +13,7 @@ from tests.simulation.cluster.scenario import check, plan_of, run_scenario
 pytestmark = pytest.mark.simulation
 
 CORPUS = Path(__file__).parent / "data" / "failed_seeds.txt"
-"""Seeds that once showed a bug in the product, each with what it was."""
+"""Seeds that once showed a bug, each with what it was."""
 SMOKE_SEEDS = [pytest.param(it, marks=pytest.mark.smoke) for it in range(1000, 1003)]
 
 
