@@ -59,10 +59,19 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _collect_garbage_rarely()
     if "_ARGCOMPLETE" in os.environ:
         complete(NOUNS)
-    if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
-        hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 status"
-        return report(ConfigError("nodes run on Linux only", hint=hint))
+    if {*given[:1]} & {*NODE_NOUNS} and (error := _unsupported_system()):
+        return report(error)
     return run_command(given, NOUNS)
+
+
+def _unsupported_system() -> ConfigError | None:
+    if not RUNS_NODES:
+        hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 status"
+        return ConfigError("nodes run on Linux only", hint=hint)
+    if sys.maxsize < 2**32:  # the data files are mapped into memory as a whole
+        hint = "Install the 64-bit edition of the operating system and of Python."
+        return ConfigError("nodes need a 64-bit system", hint=hint)
+    return None
 
 
 def _collect_garbage_rarely() -> None:

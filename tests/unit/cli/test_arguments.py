@@ -174,3 +174,9 @@ def test_from_windows_every_command_that_asks_a_node_works():
         "2",
     ]
     assert "nodes run on Linux" in done.stderr
+
+
+def test_a_32_bit_system_starts_no_node(monkeypatch, capsys):
+    monkeypatch.setattr(sys, "maxsize", 2**31 - 1)
+    assert main(["serve"]) == 2
+    assert "nodes need a 64-bit system" in capsys.readouterr().err
