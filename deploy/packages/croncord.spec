@@ -20,8 +20,8 @@ Suggests:       curl, git-core, openssh-clients
 
 %description
 CronCord runs scheduled jobs on a cluster of Linux hosts, with automatic
-failover and no external database or broker. Each scheduled run has exactly one
-record in the run history. It includes a web UI, an HTTP API and a CLI.
+failover and no external database or broker. It records the results and logs
+of runs. It includes a web UI, an HTTP API and a CLI.
 
 %install
 cp -a %{staged}/. %{buildroot}/

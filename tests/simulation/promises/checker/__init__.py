@@ -1,7 +1,7 @@
 """Judges the four promises from what scripts did, what receivers got, and what users saw.
 
 There is one module for each. None imports the product. A comment that begins with "Exception" marks
-each row of "Exceptions" in docs/reference/guarantees.md.
+each exception of docs/reference/guarantees.md that the simulation reaches.
 """
 
 import math
