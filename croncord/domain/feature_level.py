@@ -209,6 +209,9 @@ class Rule(Enum):
     MISSING_ENTRIES = 7, "A host that lacks all of its adopted entries causes one alert"
     SCHEDULE_SUMMARIES = 7, "Every member accepts a job that still has its `schedule_summary`"
     OVERTAKEN_RUNS = 7, "An autonomous run opens no failure if a later run has done its work"
+    HELD_HAND_BACKS = 7, "A pause holds an earlier time that a recalled node has not started"
+    ENDS_AT_UPGRADE = 7, "The upgrade ends the alerts that an older release has left open"
+    DONE_WITH_SAME_VALUES = 7, "A success with other values does not do the work of a lost time"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -155,7 +155,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         for run in expected:
             if run.nominal_time > owner.reported_until:
                 if is_final:  # otherwise, a later report covers it
-                    rows += self._hand_back(state, run, expected)
+                    rows += self._hand_back(state, run, owner, expected)
             elif run.nominal_time in times:  # under the ID from before the clock was set back
                 rows += self._skip(state, run, Reason.CLOCK_SET_BACK)
             else:
@@ -249,11 +249,13 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         # A recalled node leaves one catch-up to the leader. Any other returned time is missed.
         if entry.action == "returned" and owner.terms.is_recalled and not owner.has_returned:
             run = replace(run, due_at=self.at, decided_at=self.at, late_report="")
-            return self._open(state, run) + self._hand_back(state, run, [])
+            return self._open(state, run) + self._hand_back(state, run, owner, [])
         end, reason = _ENDS.get(entry.action, _ENDS["late"])
         return end_run(state, not_launched(run, end, reason, self, entry.detail), self)
 
-    def _hand_back(self, state: ClusterState, run: Run, others: list[Run]) -> list[Run]:
+    def _hand_back(
+        self, state: ClusterState, run: Run, owner: Delegation, others: list[Run]
+    ) -> list[Run]:
         """Turn a time that the node will never start into an ordinary run."""
         job = state.jobs.get(run.job_id)
         if job is None or job.spec.heartbeat:
@@ -266,7 +268,9 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         newer = sum(run.nominal_time < it.nominal_time <= self.at for it in others)
         if job.spec.overlap == "queue_one" and newer > 1:  # one runs, and one waits for it
             return self._skip(state, run, Reason.QUEUE_FULL, "newer runs wait instead")
-        return store_runs(state, admit(state, job, with_version(run, job), ""), self)
+        precedes_pause = state.has(Rule.HELD_HAND_BACKS) and not owner.stop_at(run.nominal_time)
+        runs = admit(state, job, with_version(run, job), "", precedes_pause=precedes_pause)
+        return store_runs(state, runs, self)
 
     def _skip(self, state: ClusterState, run: Run, reason: Reason, detail: str = "") -> list[Run]:
         run = replace(run, report_by=None)

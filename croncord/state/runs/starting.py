@@ -104,17 +104,24 @@ def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) 
 
 
 def admit(
-    state: ClusterState, job: Job, run: Run, requested_by: str, listed: FanOutData | None = None
+    state: ClusterState,
+    job: Job,
+    run: Run,
+    requested_by: str,
+    listed: FanOutData | None = None,
+    *,
+    precedes_pause: bool = False,
 ) -> list[Run]:
     """Apply pauses, the queue limit and approval to a new run, and return its records.
 
     The records are active or skipped. The scheduler applies the other gates of
     `croncord.domain.runs.gates` when the run is due to start. `listed` is for `for_each.from`.
+    With `precedes_pause`, a pause holds the run like one that was already waiting.
     """
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         is_held = pause is Reason.CLUSTER_PAUSED and gates.cluster_pause == "holds"
-        if not is_held or not state.has(Rule.PAUSES_HOLD):
+        if not (is_held or precedes_pause) or not state.has(Rule.PAUSES_HOLD):
             return [skipped(run, pause)]
         run = held(run, pause)
     if ended := _without_items(job, run, listed):
