@@ -17,7 +17,12 @@ from croncord.state.failures.recording import (
     start_from_results,
 )
 from croncord.state.notifications.cluster_problems import CHECKED_SINCE
-from croncord.state.notifications.incidents import start_from_alerts, start_from_incidents
+from croncord.state.notifications.incidents import (
+    alerts_without_end,
+    note_missing_ends,
+    start_from_alerts,
+    start_from_incidents,
+)
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.lost_files import redate_file_waits
@@ -129,6 +134,7 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
             redate_file_waits(state)
         if Rule.PROBLEM_REPORTS in new_rules:
             start_from_alerts(state, self.at)
+        unended = alerts_without_end(state, self.at) if Rule.ENDS_AT_UPGRADE in new_rules else []
         state.level = self.level
         if Rule.LATE_WORKER_SECRETS in new_rules:
             note_secrets_of_active_runs(state)
@@ -138,6 +144,7 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
             list_alerted_skips(state, self.at)
         if Rule.DERIVED_ALERTS in new_rules:
             start_from_incidents(state, self.at)
+        note_missing_ends(state, unended, self.at)
         if Rule.LASTING_CHECKS in new_rules and state.jobs:
             CHECKED_SINCE.of(state)[""] = self.at
 

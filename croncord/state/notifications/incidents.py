@@ -196,7 +196,7 @@ def start_from_alerts(state: ClusterState, at: datetime) -> None:
     They are not sent again, and their ends go only to the channels that are on their route now.
     A job that had paused itself is announced once.
     """
-    rule, alerts = state.notify_rule, [*standing_alerts(state, at)]
+    alerts = [*standing_alerts(state, at)]
     for job_id, alert_state in [*state.watches.items()]:
         store_alert_state(
             state,
@@ -204,13 +204,19 @@ def start_from_alerts(state: ClusterState, at: datetime) -> None:
             alert_state,
             replace(alert_state, missed_deadline=deadline_in_alert(alert_state)),
         )
-        kinds = {*alert_state.trouble.values(), "late" if alert_state.is_late else ""}
         if job := state.jobs.get(job_id):
-            sent = (it for it in job.spec.notify.on or rule.on if it in kinds)
             since = _alerted_since(state, job, alert_state, at)
-            alerts += [Notification(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
+            alerts += _alerts_of_job(state, job, alert_state, since)
     for alert in alerts:
         _take_as_received(state, alert)
+
+
+def _alerts_of_job(
+    state: ClusterState, job: Job, alert_state: AlertState, since: datetime
+) -> list[Notification]:
+    kinds = {*alert_state.trouble.values(), "late" if alert_state.is_late else ""}
+    sent = (it for it in job.spec.notify.on or state.notify_rule.on if it in kinds)
+    return [Notification(kind=it, at=since, job_id=job.id, job=job.name) for it in sent]
 
 
 def _take_as_received(state: ClusterState, alert: Notification) -> None:
@@ -227,6 +233,50 @@ def _take_as_received(state: ClusterState, alert: Notification) -> None:
             _open(state, name, alert)
         elif channel.kind in INCIDENT_TOOLS:  # only they ignore a needless end
             _open(state, name, replace(alert, reason=_MAYBE_WITHHELD))
+
+
+def alerts_without_end(state: ClusterState, at: datetime) -> list[tuple[str, Notification]]:
+    """Return the alerts that channels may still have, just before `Rule.ENDS_AT_UPGRADE`.
+
+    Below `Rule.PROBLEM_REPORTS`, an alert got no end if its job was deleted or recovered in a mute.
+    """
+    found: dict[tuple[str, str], Notification] = {}
+    for it in state.delivered.values():
+        if it.state != "delivered" or it.channel not in state.channels:
+            continue
+        key = it.channel, incident_key(it.notice)
+        if ends_incident(it.notice):
+            found.pop(key, None)
+        elif opens_incident(it.notice) and not gets_changes(state, it.channel):
+            found.setdefault(key, it.notice)
+    alerts = [(channel, alert) for (channel, _), alert in found.items()]
+    if not state.has(Rule.PROBLEM_REPORTS):  # the history may be too short for them
+        alerts += _alerts_of_deleted_jobs(state, at)
+    return alerts
+
+
+def _alerts_of_deleted_jobs(
+    state: ClusterState, at: datetime
+) -> Iterator[tuple[str, Notification]]:
+    for job_id, summary in state.run_summaries.items():
+        job = state.job_or_deleted(job_id)
+        if job is None or job.spec.notify.muted or summary.watch is None:
+            continue
+        since = min((it.since for it in summary.failures), default=at)
+        for channel in sorted(state.channels.keys() & channels_of(job, state.notify_rule)):
+            yield from ((channel, it) for it in _alerts_of_job(state, job, summary.watch, since))
+
+
+def note_missing_ends(
+    state: ClusterState, alerts: Iterable[tuple[str, Notification]], at: datetime
+) -> None:
+    """Let the leader send the ends of those alerts whose problems are over."""
+    for channel, alert in alerts:
+        is_purged = bool(alert.job_id) and notified_job(state, alert.job_id) is None
+        if is_purged and "recovery" not in state.notify_rule.on:
+            continue
+        if has_ended(state, alert, at):
+            _open(state, channel, alert)
 
 
 def start_from_incidents(state: ClusterState, at: datetime) -> None:

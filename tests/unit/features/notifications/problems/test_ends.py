@@ -229,6 +229,58 @@ async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster)
     assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
 
 
+async def upgrade(cluster, *levels):
+    for level in levels:
+        for name in cluster.state.nodes:
+            upgraded = node(name, level=level, version=f"0.{level}.0")
+            cluster.do(PutNode(at=cluster.now, node=upgraded))
+        assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=level)).value == level
+        await cluster.passes(30, step=10)
+
+
+def alerted_job(cluster, level):
+    cluster.state.level = level
+    job = cluster.job()
+    cluster.fails(job, "")
+    cluster.deliver()
+    return job
+
+
+@pytest.mark.parametrize("has_history", [True, False])
+async def test_an_upgrade_ends_the_alert_of_a_job_that_was_deleted_at_level_5(cluster, has_history):
+    job = alerted_job(cluster, 5)
+    cluster.do(DeleteJob(at=cluster.now, job_id=job.id))
+    if not has_history:
+        cluster.state.delivered.clear()
+    await upgrade(cluster, 7)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery"]] * 3
+    assert cluster.received["ops"][-1].reason == "deleted"
+    assert not INCIDENTS.of(cluster.state)
+
+
+@pytest.mark.parametrize("levels", [(7,), (6, 7)])
+async def test_an_upgrade_ends_the_alert_of_a_job_that_recovered_in_a_mute(cluster, levels):
+    alerted_job(cluster, 5)
+    cluster.succeeds(cluster.job(notify=Notify(muted=True)))
+    await upgrade(cluster, *levels)
+    assert cluster.events("pager") == cluster.events("ops") == ["failure", "recovery"]
+
+
+async def test_an_upgrade_does_not_repeat_the_end_of_a_deleted_job(cluster):
+    job = alerted_job(cluster, 6)
+    await cluster.report()
+    cluster.do(DeleteJob(at=cluster.now, job_id=job.id))
+    await cluster.passes(5)
+    await upgrade(cluster, 7)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery"]] * 3
+
+
+async def test_an_upgrade_does_not_end_the_alert_of_a_job_that_still_fails(cluster):
+    alerted_job(cluster, 5)
+    await upgrade(cluster, 7)
+    assert [cluster.events(it) for it in CHANNELS] == [["failure"]] * 3
+
+
 @pytest.mark.parametrize("is_late", [False, True])
 async def test_a_recovery_counts_the_time_before_an_upgrade(cluster, is_late):
     cluster.state.level = 5
