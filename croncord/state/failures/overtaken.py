@@ -5,8 +5,10 @@ A returning node sends its results in any order, and a run that a wrong clock ha
 recorded before the times that it has passed over.
 """
 
+from msgspec.structs import replace
+
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.failures import OpenFailure, covered_keys, stands_in
+from croncord.domain.jobs.failures import ANY, OpenFailure, covered_keys, stands_in
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason
@@ -29,6 +31,19 @@ def is_overtaken(state: ClusterState, job: Job, run: Run) -> bool:
     # The recent runs of a job for every node can all be those of other nodes.
     last = state.result_of(job.id).conclusive.get(run.target) if run.target else None
     return last is not None and _is_later_success(last, run) and _repeats_work(job, last, failure)
+
+
+def has_later_success(state: ClusterState, failure: OpenFailure, last: RunEntry) -> bool:
+    """Whether the work was done by `last`, the newest success on its node, or by one before it."""
+    job, record = state.jobs[failure.job_id], state.run(last.id)
+    if failure.work.values == ANY or (record is None and _repeats_work(job, last, failure)):
+        return True
+    runs = [it for it in state.recent.get(job.id, ()) if not it.group]
+    successes = [it for it in runs if status(it).job == "success"]
+    if record and record.group:  # the entry stands for the whole group
+        successes.append(replace(record, target="", item=""))
+    later = (it for it in successes if RunEntry.of(it).order > failure.run.order)
+    return any(_does_work(state, job, it, failure) for it in later)
 
 
 def _is_later_success(other: RunEntry, run: Run) -> bool:

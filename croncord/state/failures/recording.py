@@ -37,7 +37,7 @@ from croncord.state.failures.giving_up import (
     is_given_up_skip,
     with_routine_noted,
 )
-from croncord.state.failures.overtaken import is_overtaken
+from croncord.state.failures.overtaken import has_later_success, is_overtaken
 from croncord.state.failures.reading import (
     backfill_of,
     failures_of,
@@ -538,7 +538,11 @@ def _is_done_since(state: ClusterState, failure: OpenFailure) -> bool:
     is_plain = not failure.work.has_inputs and failure.work.date is None
     # A success in the same workflow run can be from before the lost run, if that is a rerun.
     is_repeated = last.flow == failure.run.flow and last.decided_at >= failure.run.decided_at
-    return is_repeated or (is_plain and last.order > failure.run.order)
+    if is_repeated:
+        return True
+    if not (is_plain and last.order > failure.run.order):
+        return False
+    return not state.has(Rule.DONE_WITH_SAME_VALUES) or has_later_success(state, failure, last)
 
 
 def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure]) -> None:

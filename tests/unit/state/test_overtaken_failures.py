@@ -9,6 +9,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Parameter, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
+from croncord.state.delegations.expecting import ExpireReports
 from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from tests.support.builders import at, node
@@ -148,3 +149,19 @@ def test_a_success_on_another_node_overtakes_no_failure():
     world.reports(entry(60))
     world.finishes(60, RunState.FAILED)
     assert world.listed() == [at(60)]
+
+
+@pytest.mark.parametrize(
+    ("values", "listed"), [([None], []), ([DELTA], [at(60)]), ([None, DELTA], [])]
+)
+def test_only_a_success_with_the_same_values_closes_a_time_that_stays_lost(values, listed):
+    world = World(parameters=(Parameter(name="SCOPE", default="full"),))
+    world.now = at(60)
+    world.decide()
+    world.now = at(3600)
+    world.do(ExpireReports(at=world.now, term=world.term, limit=10))
+    for it in values:
+        world.succeeds(world.own, environment=it or {})
+    assert world.listed() == [at(60)]
+    world.reports(until=60)
+    assert world.listed() == listed
