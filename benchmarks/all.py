@@ -27,7 +27,8 @@ class Program(NamedTuple):
 PROGRAMS = (
     Program("aims/measure.py", None),
     Program("cluster/lateness.py", "--seconds 5", "--seconds 60"),
-    Program("cluster/failover.py", "1", "8"),
+    Program("cluster/failover.py", "1 --down 6", "8"),
+    Program("cluster/failover.py", None, "8 --strategy random --down 75"),
     Program("cluster/comparison.py", "--rounds 1 --bursts 20 --calls 5 --seconds 5 --kills 1"),
     Program("cluster/at_once.py", "20"),
     Program("cluster/one_host.py", "--jobs 30 --due 25 --rounds 1"),

@@ -27,7 +27,16 @@ from typing import Protocol
 import at_once
 import psutil
 from dkron import Dkron
-from failover import WATCHED_SECONDS, kill_leader
+from failover import (
+    DOWN_SECONDS,
+    FAULTS,
+    OUTCOMES,
+    SETTLE_SECONDS,
+    Round,
+    count_runs,
+    fail_leader,
+    take_down,
+)
 from harness import (
     Client,
     Fleet,
@@ -53,11 +62,6 @@ CYCLE = 10
 # The labels of the printed table.
 BARE_SPAWN = "Bare spawn"
 START_DELAY = "Median start delay of a job that runs every second"
-FAILOVER_TIME = "Time from killing the leader to the next script start"
-NEVER_STARTED = (
-    "Scheduled runs that never started, "
-    f"of those due in the {WATCHED_SECONDS:g} s after killing the leader"
-)
 MANUAL_RUN = "time from a manual run request at the leader to the script start"
 TIMES = "\N{MULTIPLICATION SIGN}"
 
@@ -77,8 +81,8 @@ class Cluster(Protocol):
     def late(self, place: Path, since: float) -> list[float]:
         """Return by how many milliseconds the ticks since then were late."""
 
-    def fail(self, place: Path) -> tuple[float, int]:
-        """Kill the leader; returns seconds until the next start, and how many ticks were left out."""
+    def fail(self, place: Path, fault: str) -> Round:
+        """Let the leader fail and return, and report on the runs that were due meanwhile."""
 
 
 class CronCord:
@@ -105,9 +109,8 @@ class CronCord:
     def late(self, place: Path, since: float) -> list[float]:
         return [start.late_ms for start in starts(place / "ticks.witness") if start.nominal > since]
 
-    def fail(self, place: Path) -> tuple[float, int]:
-        first, _, _, missing = kill_leader(self._nodes, place / "ticks.witness")
-        return first, missing
+    def fail(self, place: Path, fault: str) -> Round:
+        return fail_leader(self._nodes, place / "ticks.witness", fault, DOWN_SECONDS)
 
 
 class OtherCluster:
@@ -140,25 +143,21 @@ class OtherCluster:
             schedule = f"{second}/{CYCLE} * * * * *"
             self._cluster.leader().put_job(f"tick-{second}", schedule, script, second)
 
-    def _ticks(self, place: Path, since: float) -> list[tuple[float, float]]:
-        """Return when scripts began, and for which instant: the job's last one before."""
-        began = [(start.at, start.nominal) for start in starts(place / "ticks.witness")]
-        found = [(at, at - (at - second) % CYCLE) for at, second in began]
-        return [(at, due) for at, due in found if due > since]
+    def _ticks(self, place: Path) -> list[Start]:
+        """Return the starts, each for its job's latest scheduled time: a script is not told which."""
+        found = starts(place / "ticks.witness")
+        return [it._replace(nominal=round(it.at - (it.at - it.nominal) % CYCLE)) for it in found]
 
     def late(self, place: Path, since: float) -> list[float]:
-        return [1000 * (at - due) for at, due in self._ticks(place, since)]
+        return [start.late_ms for start in self._ticks(place) if start.nominal > since]
 
-    def fail(self, place: Path) -> tuple[float, int]:
-        leader, killed = self._cluster.leader(), time.time()
-        leader.kill()
-        time.sleep(WATCHED_SECONDS + 1)
-        after = [each for each in self._ticks(place, killed) if each[1] <= killed + WATCHED_SECONDS]
-        leader.start()
+    def fail(self, place: Path, fault: str) -> Round:
+        leader = self._cluster.leader()
+        outage = take_down(leader, leader.pid, fault, DOWN_SECONDS)
         self._cluster.leader()
-        due = int(killed + WATCHED_SECONDS) - int(killed)
-        first = min((at for at, _ in after), default=math.inf)
-        return first - killed, due - len({round(instant) for _, instant in after})
+        time.sleep(SETTLE_SECONDS)
+        found = [it for it in self._ticks(place) if it.nominal in outage.due]
+        return Round(outage, found, by_new_leader=found)  # Dkron assigns no run in advance
 
 
 class Table:
@@ -224,9 +223,20 @@ class Table:
         settled = time.time()
         time.sleep(wanted.seconds)
         self.put(START_DELAY, who, _median(cluster.late(place, settled)))
-        seconds, missing = zip(*(cluster.fail(place) for _ in range(wanted.kills)), strict=True)
-        self.put(FAILOVER_TIME, who, f"{_span(seconds)} s")
-        self.put(NEVER_STARTED, who, f"{sum(missing)} of {round(wanted.kills * WATCHED_SECONDS)}")
+        for fault, name in FAULTS.items():
+            self._failover(who, name, [cluster.fail(place, fault) for _ in range(wanted.kills)])
+
+    def _failover(self, who: str, fault: str, rounds: Sequence[Round]) -> None:
+        times = {
+            "the first run that the new leader schedules": [it.failover_seconds for it in rounds],
+            "the next script start": [it.next_start_seconds for it in rounds],
+        }
+        for what, seconds in times.items():
+            self.put(f"Time from {fault} of the leader to {what}", who, f"{_span(seconds)} s")
+        counts = count_runs(rounds)
+        for outcome in OUTCOMES:
+            row = f"Runs due within {DOWN_SECONDS} s of {fault} that {outcome}"
+            self.put(row, who, f"{counts[outcome]} of {counts.total()}")
 
     def bare(self) -> None:
         """Measure how late a tick is at least."""
@@ -260,7 +270,7 @@ def _last(found: Sequence[Start]) -> float:
 
 def _span(values: Sequence[float]) -> str:
     ends = min(values), max(values)
-    low, high = (f"{it:.1f}" if it < math.inf else f"over {WATCHED_SECONDS:.0f}" for it in ends)
+    low, high = (f"{it:.1f}" if it < math.inf else f"over {DOWN_SECONDS}" for it in ends)
     return low if low == high else f"{low} to {high}"
 
 
@@ -289,7 +299,7 @@ def main() -> None:
     parser.add_argument("--bursts", type=int, nargs="+", default=[300, 1000])
     parser.add_argument("--calls", type=int, default=400)
     parser.add_argument("--seconds", type=int, default=60)
-    parser.add_argument("--kills", type=int, default=5)
+    parser.add_argument("--kills", type=int, default=5, help="leader failures of each kind")
     wanted = parser.parse_args()
     with _directory() as place:
         table = Table(place, wanted)

@@ -125,7 +125,7 @@ def spawn(script: Path, argument: str) -> None:
     os.waitpid(os.posix_spawn("/bin/bash", ["bash", str(script), argument], os.environ), 0)
 
 
-def one_tick_a_second(node: FleetNode, witness: Path) -> None:
+def one_tick_a_second(node: FleetNode, witness: Path, **settings: object) -> None:
     """Create ten jobs that are due every ten seconds, one of them each second."""
     for second in range(10):
         fields = {
@@ -134,7 +134,7 @@ def one_tick_a_second(node: FleetNode, witness: Path) -> None:
             "script": WITNESS % witness,
             "retention": {"runs": 100_000},
         }
-        node.post("/api/v1/jobs", fields)
+        node.post("/api/v1/jobs", fields | settings)
 
 
 def daily_job(number: int) -> dict[str, Any]:
