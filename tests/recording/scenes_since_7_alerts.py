@@ -10,7 +10,7 @@ from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
-from croncord.state.notifications.outbox import ALERTED
+from croncord.state.notifications.outbox import ALERTED, INCIDENTS
 from croncord.state.notifications.reports import MissedAlert, ReportProblems
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.quiet.commands import MuteJob
@@ -127,6 +127,24 @@ def the_upgrade_records_which_alerts_were_received() -> Scene:
     cluster.finish(cluster.start(cluster.run(muted, "during")), RunState.FAILED)
     cluster.do(RaiseLevel, level=7)
     assert sum("/failure/" in it for it in ALERTED.of(cluster.state)) == 2
+    return cluster
+
+
+@scene
+def the_upgrade_finds_the_alerts_that_got_no_end() -> Scene:
+    cluster = Scene(*(node(name, version="0.7.0", level=7) for name in ("n1", "n2", "n3")))
+    cluster.state.level = 5
+    cluster.begin_with(notify_settings={"cluster": NotifySettings(channels=("pager",))})
+    cluster.do(PutChannel, channel=replace(webhook("pager"), kind="pagerduty"))
+    for name in ("deleted", "muted", "recovered"):
+        cluster.finish(cluster.start(cluster.run(cluster.job(name))), RunState.FAILED)
+    cluster.wait(10)
+    cluster.do(DeleteJob, job_id="id-deleted")
+    for job in (cluster.job("muted", notify=Notify(muted=True)), cluster.job("recovered")):
+        cluster.finish(cluster.start(cluster.run(job)))
+    _deliver(cluster)
+    cluster.do(RaiseLevel, level=7)
+    assert sorted(INCIDENTS.of(cluster.state)) == ["pager/job/id-deleted", "pager/job/id-muted"]
     return cluster
 
 
