@@ -7,6 +7,8 @@ from pathlib import Path
 
 import psutil
 
+from tests import ROOT
+
 BOOT = """
 set -e
 mount -t tmpfs none /dev/shm
@@ -55,6 +57,7 @@ class PrivateHost:
 @contextlib.contextmanager
 def private_host() -> Iterator[PrivateHost]:
     """All its processes end with it."""
+    assert not ROOT.is_relative_to("/srv"), "The test host hides /srv. Move the checkout."
     command = ["unshare", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-c", BOOT]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
         assert parent.stdout.readline() == b"booted\n"
