@@ -14,6 +14,7 @@ from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.reference import add_run_argument, find_run
 from croncord.client.http import Transport
 from croncord.client.waiting import wait_for_attempt_after
+from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
 from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
 
 
@@ -54,6 +55,8 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
         attempt = run.attempt
         if run.reason == "unreported":
             note(f"note: {fmt.cell(run.delegated_to)} has not reported this run or sent any logs")
+        if LOGS_NOT_STORED in run.messages.warnings:
+            note(f"note: the logs are incomplete: {fmt.cell(run.detail)}")
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:

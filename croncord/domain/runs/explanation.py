@@ -14,7 +14,14 @@ from croncord.domain.model import JobSpec
 from croncord.domain.reasons import REASONS, stopped_responding
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import is_for_boot_or_join
-from croncord.domain.runs.lifecycle import HANDOVER, WITHOUT_NODE, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import (
+    HANDOVER,
+    LOGS_NOT_STORED,
+    WITHOUT_NODE,
+    Reason,
+    RunState,
+    Trigger,
+)
 from croncord.domain.runs.record import Attempt, Run
 from croncord.domain.runs.start_window import catch_up_host, is_missed_time
 from croncord.domain.runs.wait import Condition, Wait
@@ -364,10 +371,11 @@ def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | N
 
 
 def _warning_cause(run: Run) -> tuple[str, str | None] | None:
-    if run.messages.warnings and run.detail.startswith(run.messages.warnings[-1]):
-        return "", None  # the node's own warning, which the detail has too
     if run.messages.warnings:
-        return f': the script printed the warning "{run.messages.warnings[-1]}"', None
+        warning = run.messages.warnings[-1]
+        if warning == LOGS_NOT_STORED or run.detail.startswith(warning):
+            return "", None  # the node's own warning, which the detail has too
+        return f': the script printed the warning "{warning}"', None
     if run.wait and run.wait.warning and run.detail:
         return ": its inputs may have been incomplete", "wait_for"
     return None

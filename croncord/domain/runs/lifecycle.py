@@ -252,3 +252,6 @@ REASONS_SINCE_7 = since(7, "log_text")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]
 """A reason with its feature level marks, for fields of the replicated state."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]
+
+LOGS_NOT_STORED = "could not store the run's logs"
+"""A node's own warning. The run's detail adds the cause."""

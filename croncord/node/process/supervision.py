@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 
 from croncord.domain.runs.annotations import MessageReader
+from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
 from croncord.domain.runs.record import LogInfo, Messages, RunFiles, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.host.shutdown_watch import ShutdownWatch
@@ -199,7 +200,8 @@ class Supervision:
         spool = self.open_spool()
         self.order = self.order or read_order(str(self.directory))
         note = await self._store(spool)
-        return await self._end(spool, self._logs, note, is_log_read=not note)
+        end = await self._end(spool, self._logs, note, is_log_read=not note)
+        return _with_log_warning(end) if note else end
 
     def has_ended(self) -> bool:
         """Check whether the launched script has ended, even if its log is not stored."""
@@ -226,14 +228,15 @@ class Supervision:
             if conclusion.result:
                 note = await self._store(self.open_spool())
         except OSError as error:
-            note = f"could not store the run's logs: {error.strerror}"
+            note = f"{LOGS_NOT_STORED}: {error.strerror}"
         if (self.directory / rundir.DROPPED).exists():
             files, left_out = RunFiles(left_out=files.count + files.left_out), _DROPPED_DETAIL
         elif (self.directory / rundir.PACKED).exists():
             files, left_out = await keep_files(self._logs, self.key, self.directory, self.order)
         notes = (end.detail, note, "" if left_out in end.detail else left_out)
         detail = "; ".join(filter(None, notes))
-        return msgspec.structs.replace(end, key=self.key, log=self._log, files=files, detail=detail)
+        end = msgspec.structs.replace(end, key=self.key, log=self._log, files=files, detail=detail)
+        return _with_log_warning(end) if note else end
 
     async def _store(self, spool: Spool) -> str:
         """Store the log, or return why that failed."""
@@ -241,11 +244,11 @@ class Supervision:
         try:
             await self._follow_and_pack(spool)
         except Forbidden as error:  # a worker's result was committed just before it was killed
-            note = f"could not store the run's logs: {error.message}"
+            note = f"{LOGS_NOT_STORED}: {error.message}"
             log.info("the cluster no longer accepts logs for run %s", self.key.run_id)
         except CronCordError as error:  # the result matters more than the log
             log.exception("could not store the logs of run %s", self.key.run_id)
-            note = f"could not store the run's logs: {error.message}"
+            note = f"{LOGS_NOT_STORED}: {error.message}"
         return note
 
     async def _end(
@@ -485,6 +488,12 @@ def _with_warnings(messages: Messages, result: dict[str, Any]) -> Messages:
     if not warnings and (warning := result.get("warning")):
         warnings = (warning,)
     return msgspec.structs.replace(messages, warnings=warnings)
+
+
+def _with_log_warning(end: ProcessEnd) -> ProcessEnd:
+    warnings = with_annotation(end.messages.warnings, LOGS_NOT_STORED)
+    messages = msgspec.structs.replace(end.messages, warnings=warnings)
+    return msgspec.structs.replace(end, messages=messages)
 
 
 def _rejected_note(messages: Messages) -> str:

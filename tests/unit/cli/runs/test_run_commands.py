@@ -12,7 +12,8 @@ from croncord.__main__ import main
 from croncord.cli.runs import log_stream
 from croncord.cli.runs.log_stream import Piece
 from croncord.cli.runs.logs import last_lines
-from croncord.domain.runs.record import Execution
+from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
+from croncord.domain.runs.record import Execution, Messages
 from croncord.errors import NoLeader
 from croncord.features.search.service import SearchService
 from tests.support.backend.services import STDERR
@@ -367,6 +368,15 @@ def test_a_search_reports_a_missing_log_of_an_earlier_page(croncord, node, monke
         1,
     )
     assert "the logs of 1 run could not be searched, because" in err
+
+
+@pytest.mark.usefixtures("job")
+def test_logs_that_were_not_stored_do_not_look_empty(croncord, node):
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    detail = f"{LOGS_NOT_STORED}: no space"
+    node.do(node.backend.finish(run, detail=detail, messages=Messages(warnings=(LOGS_NOT_STORED,))))
+    assert croncord("run", "logs", run) == (0, "", f"note: the logs are incomplete: {detail}\n")
 
 
 def start_program(*arguments):

@@ -371,6 +371,7 @@ async def test_a_store_that_keeps_failing_does_not_hold_the_result_forever(bench
     _, end = await bench.run("echo lost; exit 3")
     assert (end.outcome, end.exit_code) == ("exited", 3)
     assert end.detail == "could not store the run's logs: the disk is full"
+    assert end.messages.warnings == ("could not store the run's logs",)
 
 
 async def test_logs_that_the_cluster_forbids_are_given_up_when_the_script_has_ended(
