@@ -27,7 +27,7 @@ def test_without_any_setting_it_is_the_node_on_this_machine_with_its_admin_token
 
 
 def test_a_node_on_this_machine_is_found_at_the_url_that_it_recorded(environment, tmp_path):
-    own = address_towards("http://192.0.2.1")
+    own = address_towards("http://192.0.2.1") or "127.0.0.1"  # without a default route
     (tmp_path / "croncord/address").write_text(f"http://{own}:18470\n")
     connection = find_connection(None, None, environment)
     assert connection.urls == (URL(f"http://{own}:18470"),)
