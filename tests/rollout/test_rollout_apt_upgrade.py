@@ -151,7 +151,9 @@ class Cluster:
         for name, options in FAILING.items():
             self.create(name, options, "test ! -e /var/lib/fault")
         for name in self.acknowledged:
-            self.create(name, f"--node node3 {ACKNOWLEDGED[name]}", "echo ERROR: known; exit 1")
+            # A chat would get further failures with the same cause only after ten minutes.
+            script = f"echo ERROR: no {name.removeprefix('known-')} data; exit 1"
+            self.create(name, f"--node node3 {ACKNOWLEDGED[name]}", script)
         self.create("long", "--every-node", LONG)
         for name in (*FAILING, *self.acknowledged, "long"):
             self.first(f"croncord job run {name}")
