@@ -100,9 +100,10 @@ class Cluster:
         self.phases = {}
         """When each phase began."""
         self.earlier_messages = {}
-        self.acknowledged = list(ACKNOWLEDGED)
-        if old_level == LEVEL_OF_0_5:
-            self.acknowledged.remove("known-repeating")  # there, each failure needs attention
+        self.acknowledged, self.note = list(ACKNOWLEDGED), "Known fault"
+        if old_level == LEVEL_OF_0_5:  # it has no notes, and each new failure needs attention
+            self.acknowledged.remove("known-repeating")
+            self.note = ""
 
     def install_old_release(self, old):
         new = builds.package()
@@ -290,8 +291,9 @@ def old_cluster(request, lab):
 
     wait_for(have_alerted, 120, "alerts")
     assert set(cluster.events()) == {("failure", it) for it in failed}
+    note = f"--note '{cluster.note}'" if cluster.note else ""
     for job in cluster.acknowledged:
-        cluster.first(f"croncord failure acknowledge --job {job} --note 'Known fault'")
+        cluster.first(f"croncord failure acknowledge --job {job} {note}")
     cluster.earlier_messages = {it: cluster.messages(it) for it in CHANNELS}
     return cluster
 
@@ -422,7 +424,7 @@ def test_the_upgrade_has_opened_no_problem_and_closed_none(cluster):
     found = [(it["kind"], it["name"]) for it in problems if not it["acknowledged_by"]]
     assert sorted(found) == sorted(expected)
     acknowledged = {it["name"]: it["note"] for it in problems if it["acknowledged_by"]}
-    assert acknowledged == dict.fromkeys(cluster.acknowledged, "Known fault")
+    assert acknowledged == dict.fromkeys(cluster.acknowledged, cluster.note)
 
 
 def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_old_leader):
@@ -431,6 +433,8 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
 
     def headlines(channel):
         found = (it["text"].splitlines()[0] for it in cluster.messages(channel))
+        if channel == "hook":  # it gets an event for each failed run, also an acknowledged one
+            found = (it for it in found if not it.startswith("CronCord: known-repeating failed"))
         return [it for it in found if not any(f" {job} " in it for job in excused)]
 
     def have_recovered():
@@ -447,11 +451,14 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
         assert datetime.fromisoformat(it["problem_since"]) < cluster.restarts[0].stopped_at
 
 
-def test_doctor_passes_and_warns_only_of_adoptions_by_0_5(cluster):
+def test_doctor_warns_only_of_known_failures_and_adoptions_by_0_5(cluster):
     cluster.first(f"croncord discover keep {shlex.join(cluster.canaries)} --yes")
     assert {it["name"] for it in cluster.first.json("problem list")} == {*cluster.acknowledged}
     lines = cluster.first("croncord doctor").stdout.splitlines()
     # The hosts share this machine's disk.
     warnings = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
+    (failing,) = [it for it in warnings if it.endswith("have not recovered yet")]
+    assert failing.count("(failed)") == len(cluster.acknowledged)
+    warnings.remove(failing)
     assert len(warnings) == (cluster.old_level == LEVEL_OF_0_5), warnings
     assert all("adopted before the upgrade" in it for it in warnings)
