@@ -16,6 +16,13 @@ _META = struct.Struct("=136xQQ")
 _EXIT_TRUNCATED = 3
 
 
+def _page_size(meta: bytes) -> int:
+    """Return the page size that a meta page states, or 0 if that page is cut off."""
+    if len(meta) < _META.size:
+        return 0
+    return int(_PAGE_SIZE.unpack_from(meta)[0])
+
+
 def is_short(path: Path) -> bool:
     """Check whether an environment's file is missing or ends before its last page.
 
@@ -25,15 +32,15 @@ def is_short(path: Path) -> bool:
     try:
         with file.open("rb") as data:
             first = data.read(_META.size)
-            if len(first) < _META.size:
+            page_size = _page_size(first)
+            if not page_size:
                 return True
-            (page_size,) = _PAGE_SIZE.unpack_from(first)
             data.seek(page_size)
             second = data.read(_META.size)
             if len(second) < _META.size:
                 return True
             newest = max(_META.unpack(first), _META.unpack(second), key=lambda meta: meta[1])
-            return file.stat().st_size < (int(newest[0]) + 1) * int(page_size)
+            return file.stat().st_size < (int(newest[0]) + 1) * page_size
     except OSError:
         return True
 
@@ -49,11 +56,8 @@ def is_truncated(path: Path) -> bool:
 
 def _ends_inside_a_page(file: Path) -> bool:
     with file.open("rb") as data:
-        first = data.read(_PAGE_SIZE.size)
-    if len(first) < _PAGE_SIZE.size:
-        return True
-    (page_size,) = _PAGE_SIZE.unpack(first)
-    return page_size == 0 or file.stat().st_size % int(page_size) != 0
+        page_size = _page_size(data.read(_META.size))
+    return not page_size or file.stat().st_size % page_size != 0
 
 
 def has_used_pages(path: Path) -> bool:

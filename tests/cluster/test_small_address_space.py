@@ -44,8 +44,8 @@ def test_logs_are_written_searched_copied_and_deleted(tmp_path):
     first = limit(fleet["n1"])
     with fleet:
         job = {"name": "nightly", "schedule": "0 0 * * *", "script": SCRIPT, "overlap": "allow"}
-        first.post("/api/v1/jobs", job | {"retention": {"days": 2 * DAYS, "runs": 2 * DAYS}})
-        first.post("/api/v1/jobs/nightly/pause")
+        retention = {"days": 2 * DAYS, "runs": 2 * DAYS}
+        first.post("/api/v1/jobs", job | {"paused": True, "retention": retention})
         until = datetime.now(UTC) - timedelta(days=1)
         span = {"since": (until - timedelta(days=DAYS)).isoformat(), "until": until.isoformat()}
         first.post("/api/v1/jobs/nightly/backfill", span | {"max_parallel": 20})

@@ -49,10 +49,9 @@ def add_verb_log(verbs: Verbs[Any], noun: str, example: str) -> None:
 
 async def show_log(client: Transport, args: argparse.Namespace) -> None:
     args.run = await find_run(client, args.run, "newest" if args.follow else "newest started")
-    attempt = args.attempt
-    if attempt is None:
-        run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
-        attempt = run.attempt
+    run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
+    attempt = run.attempt if args.attempt is None else args.attempt
+    if attempt == run.attempt:
         if run.reason == "unreported":
             note(f"note: {fmt.cell(run.delegated_to)} has not reported this run or sent any logs")
         if LOGS_NOT_STORED in run.messages.warnings:

@@ -371,12 +371,14 @@ def test_a_search_reports_a_missing_log_of_an_earlier_page(croncord, node, monke
 
 
 @pytest.mark.usefixtures("job")
-def test_logs_that_were_not_stored_do_not_look_empty(croncord, node):
+@pytest.mark.parametrize("options", [[], ["--attempt", "1"]])
+def test_logs_that_were_not_stored_do_not_look_empty(croncord, node, options):
     run = node.do(node.backend.run("backup")).id
     node.do(node.backend.launch(run))
     detail = f"{LOGS_NOT_STORED}: no space"
     node.do(node.backend.finish(run, detail=detail, messages=Messages(warnings=(LOGS_NOT_STORED,))))
-    assert croncord("run", "logs", run) == (0, "", f"note: the logs are incomplete: {detail}\n")
+    note = f"note: the logs are incomplete: {detail}\n"
+    assert croncord("run", "logs", run, *options) == (0, "", note)
 
 
 def start_program(*arguments):
