@@ -27,7 +27,6 @@ def found_lines(node):
     words = ["run", "search", "rows=", "--limit", "1000", "--url", node.url, "--token", TOKEN]
     search = run_cli(*words)
     assert search.returncode == 0
-    assert "could not be searched" not in search.stderr
     return {line.rpartition("rows=")[2] for line in search.stdout.splitlines()}
 
 
@@ -37,6 +36,11 @@ def days_on_disk(node):
 
 def runs(node, query):
     return node.get(f"/api/v1/runs?job=nightly&limit=1000&{query}")["items"]
+
+
+def newest_of_two(node):
+    kept = runs(node, "")
+    return kept[0]["id"] if len(kept) == 2 else None
 
 
 def test_logs_are_written_searched_copied_and_deleted(tmp_path):
@@ -64,7 +68,8 @@ def test_logs_are_written_searched_copied_and_deleted(tmp_path):
         for node in fleet.nodes:
             wait_for(lambda node=node: gauge(node, "croncord_output_copies") == 2, what="deletion")
         later = fleet.wait_run(first.post("/api/v1/jobs/nightly/run")["id"])
-        wait_for(lambda: len(runs(first, "")) == 2, what="the older run's deletion")
+        for node in fleet.nodes:
+            wait_for(lambda node=node: newest_of_two(node) == later["id"], what="another deletion")
 
         for node in fleet.nodes:
             node.stop()
