@@ -128,7 +128,8 @@ class Player:
             wait_until(is_settled, "the deliveries")
 
     def _script_since(self, job: str, instant: float):
-        recent = read_activity("\n".join(self._activity.read_text().rsplit("\n", 12)[-12:]))
+        *lines, _being_written = self._activity.read_text().rsplit("\n", 12)[-12:]
+        recent = read_activity("\n".join(lines))
         return next((it for it in recent if it.job == job and it.started >= instant - 1), None)
 
     def _await_script(self, job: str, starts: float) -> None:
