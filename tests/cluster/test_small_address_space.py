@@ -27,6 +27,7 @@ def found_lines(node):
     words = ["run", "search", "rows=", "--limit", "1000", "--url", node.url, "--token", TOKEN]
     search = run_cli(*words)
     assert search.returncode == 0
+    assert "could not be searched" not in search.stderr
     return {line.rpartition("rows=")[2] for line in search.stdout.splitlines()}
 
 
@@ -75,6 +76,7 @@ def test_logs_are_written_searched_copied_and_deleted(tmp_path):
             node.stop()
         fleet.start_cluster()
         assert b"rows=" in first.call("GET", f"/api/v1/runs/{later['id']}/log").body
+        wait_for(lambda: newest_of_two(second) == later["id"], what="the deletion of replayed runs")
         assert len(found_lines(second)) == 2
         for node in fleet.nodes:
             assert "cannot write" not in node.log.read_text()

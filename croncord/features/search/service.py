@@ -12,6 +12,7 @@ import msgspec
 from croncord.clock.pacing import checkpoint
 from croncord.domain.runs.log_replicas import possible_holders
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.search.operations import Hit, SearchQuery
 from croncord.operations.runs import RetentionNotice
@@ -137,6 +138,13 @@ class SearchService:
         turn = hash(key.run_id) % len(up) if up else 0
         return up[turn:] + up[:turn]
 
+    def is_past_retention(self, run: Run) -> bool:
+        """Whether retention has deleted the run's record before. A restart replays such records."""
+        if run.state in BROKEN_STATES:  # failures are also kept beyond the cutoff
+            return False
+        cutoff = self._run_history.cutoffs.of(run.job_id, [run.state])
+        return cutoff is not None and run.nominal_time < cutoff.at
+
     async def ask(self, name: str, order: LogSearchRequest) -> SearchAnswer | None:
         """Run the search on a node. Return None if it does not respond."""
         if name == self._name:
@@ -226,7 +234,7 @@ class _Search:
             for each in pending:
                 if each.holders:
                     groups.setdefault(each.holders[0], []).append(each.key)
-                elif not self._is_unwritten(each):
+                elif not (self._is_unwritten(each) or self._is_expired(each)):
                     self._unsearched += 1
             answers = await asyncio.gather(
                 *(
@@ -256,6 +264,11 @@ class _Search:
         run = absent.run
         is_current = run.is_open and absent.key.attempt == run.attempt
         return is_current and self._unreachable.isdisjoint(run.replicas)
+
+    def _is_expired(self, absent: _SearchTarget) -> bool:
+        """Whether retention explains why no node has the log."""
+        run = absent.run
+        return self._unreachable.isdisjoint(run.replicas) and self._service.is_past_retention(run)
 
     def _part(self, keys: list[LogKey], position: _Cursor | None) -> LogSearchRequest:
         is_first = position is not None and keys[0] == LogKey(position.run_id, position.attempt)

@@ -6,7 +6,9 @@ import msgspec
 import pytest
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.retention import Cutoff
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import LogInfo
 from croncord.features.search import service as search
 from croncord.features.search.operations import SearchQuery
 from croncord.service import Caller
@@ -45,6 +47,29 @@ async def test_a_log_that_has_not_begun_is_missing_only_if_its_member_does_not_r
     claimed = {"state": RunState.RUNNING, "claimed_at": backend.clock.now()}
     backend.replica.state.put_run(
         msgspec.structs.replace(run, node="n1", replicas=(replica,), **claimed)
+    )
+    (summary,) = [it async for it in backend.search.search(VIEWER, SearchQuery(q="needle"))]
+    assert summary.runs_not_searched == missing
+
+
+@pytest.mark.parametrize(
+    ("state", "replica", "days_ago", "missing"),
+    [
+        (RunState.SUCCEEDED, "n1", 2, 0),
+        (RunState.SUCCEEDED, "n1", 1, 1),
+        (RunState.SUCCEEDED, "n2", 2, 1),
+        (RunState.FAILED, "n1", 2, 1),
+    ],
+)
+async def test_the_log_of_a_replayed_expired_run_is_not_missing(
+    backend, state, replica, days_ago, missing
+):
+    await backend.job("backup")
+    job, now = backend.replica.state.job_named("backup"), backend.clock.now()
+    backend.run_history.cutoffs.advance(job.id, [state], Cutoff(now - timedelta(1), "runs", 2))
+    run = row(job, now - timedelta(days_ago), state, None)
+    backend.run_history.put(
+        [msgspec.structs.replace(run, replicas=(replica,), log=LogInfo(bytes=10))]
     )
     (summary,) = [it async for it in backend.search.search(VIEWER, SearchQuery(q="needle"))]
     assert summary.runs_not_searched == missing
