@@ -6,6 +6,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.model import Value
+from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
 from croncord.domain.runs.outcome import WorkflowState
 from croncord.operations import Input, Operation, ReadInput, Time, View
 
@@ -355,6 +356,16 @@ class RunView(View, frozen=True, kw_only=True):
     """Why a queued run has not started. Set only when a single run is requested."""
     node_warning: str = ""
     """Names the unreachable nodes that matter to the run. Not in lists."""
+
+    def storage_failure(self, attempt: int) -> str:
+        """Say that an attempt's node could not store its logs, or return an empty string."""
+        if attempt == self.attempt:
+            return self.detail if LOGS_NOT_STORED in self.messages.warnings else ""
+        for it in self.attempts:
+            # Earlier attempts keep no warnings, but a log gets its digest when it is stored.
+            if it.number == attempt and it.started_at and it.state != "lost" and not it.log.sha256:
+                return LOGS_NOT_STORED
+        return ""
 
 
 class NodeRun(View, frozen=True, kw_only=True):

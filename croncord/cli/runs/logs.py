@@ -14,7 +14,6 @@ from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.reference import add_run_argument, find_run
 from croncord.client.http import Transport
 from croncord.client.waiting import wait_for_attempt_after
-from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
 from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
 
 
@@ -51,11 +50,10 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
     args.run = await find_run(client, args.run, "newest" if args.follow else "newest started")
     run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
     attempt = run.attempt if args.attempt is None else args.attempt
-    if attempt == run.attempt:
-        if run.reason == "unreported":
-            note(f"note: {fmt.cell(run.delegated_to)} has not reported this run or sent any logs")
-        if LOGS_NOT_STORED in run.messages.warnings:
-            note(f"note: the logs are incomplete: {fmt.cell(run.detail)}")
+    if attempt == run.attempt and run.reason == "unreported":
+        note(f"note: {fmt.cell(run.delegated_to)} has not reported this run or sent any logs")
+    if failure := run.storage_failure(attempt):
+        note(f"note: the logs are incomplete: {fmt.cell(failure)}")
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:

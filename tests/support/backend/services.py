@@ -229,6 +229,13 @@ class Backend:
     ):
         """Close the log and report the end."""
         info = await self.logs.close(LogKey(run_id, attempt))
+        log = LogInfo(
+            bytes=info.bytes,
+            lines=info.lines,
+            truncated_bytes=info.truncated_bytes,
+            sha256=info.sha256,
+            complete=True,
+        )
         at = self.clock.now()
         result = RunResult(
             run_id=run_id,
@@ -237,13 +244,7 @@ class Backend:
             started_at=at - took,
             finished_at=at,
             exit_code=fields.pop("exit_code", {"succeeded": 0, "failed": 1}.get(state)),
-            log=LogInfo(
-                bytes=info.bytes,
-                lines=info.lines,
-                truncated_bytes=info.truncated_bytes,
-                sha256=info.sha256,
-                complete=True,
-            ),
+            log=fields.pop("log", log),
             **fields,
         )
         return await self.do(FinishRuns(at=at, node=node, results=(result,)))

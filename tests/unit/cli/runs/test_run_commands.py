@@ -13,11 +13,12 @@ from croncord.cli.runs import log_stream
 from croncord.cli.runs.log_stream import Piece
 from croncord.cli.runs.logs import last_lines
 from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
-from croncord.domain.runs.record import Execution, Messages
+from croncord.domain.runs.record import Execution, LogInfo, Messages
 from croncord.errors import NoLeader
 from croncord.features.search.service import SearchService
 from tests.support.backend.services import STDERR
 from tests.support.waiting import HANG_SECONDS, eventually
+from tests.unit.cli.runs.test_container_run_records import page_text
 
 pytestmark = pytest.mark.heavy
 
@@ -379,6 +380,21 @@ def test_logs_that_were_not_stored_do_not_look_empty(croncord, node, options):
     node.do(node.backend.finish(run, detail=detail, messages=Messages(warnings=(LOGS_NOT_STORED,))))
     note = f"note: the logs are incomplete: {detail}\n"
     assert croncord("run", "logs", run, *options) == (0, "", note)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_an_earlier_attempt_says_whether_its_logs_were_stored(croncord, node, is_stored):
+    node.do(node.backend.job("flaky", retries={"count": 1, "delay_seconds": 0}))
+    run = node.do(node.backend.run("flaky")).id
+    node.do(node.backend.launch(run))
+    node.do(node.backend.finish(run, "failed", **({} if is_stored else {"log": LogInfo()})))
+    node.do(node.backend.launch(run))
+    node.do(node.backend.finish(run, attempt=2))
+    note = "" if is_stored else f"note: the logs are incomplete: {LOGS_NOT_STORED}\n"
+    assert croncord("run", "logs", run, "--attempt", "1") == (0, "", note)
+    assert croncord("run", "logs", run) == (0, "", "")
+    page = node.do(page_text(node.backend, f"{run}?attempt=1"))
+    assert ("The logs are missing: could not store" in page) == (not is_stored)
 
 
 def start_program(*arguments):
