@@ -17,6 +17,8 @@ RETENTION_DAYS, SPARED_RUNS, TOTALS_DAYS = 90, 5, 400
 STATES = ("succeeded", "failed", "timed_out", "lost", "missed", "killed", "skipped")
 PROMPT_SECONDS = 21 * MINUTE
 """A chat's combined update waits 10 minutes, and the clock stops after 11 and 20."""
+CHANNEL_ALERT_SECONDS = 11 * MINUTE
+"""A webhook hears of another channel's failure after 9 minutes, and the clock stops after 11."""
 END_SECONDS = 62 * MINUTE
 REMINDER_SECONDS = DAY + HOUR + MINUTE
 """While a problem is open, the clock stops every hour."""
@@ -171,14 +173,17 @@ def webhook(diary: Diary, seen: Observations) -> Iterator[str]:
     failed = (it for it in diary.runs if it.state == "failed")
     events = [(it.attempts[-1].starts, it.job, "failure") for it in failed]
     for it in diary.problems:
+        if it.kind == "channel":
+            events.append((it.begins + CHANNEL_ALERT_SECONDS, None, "cluster_problem"))
+            events.append((it.ends, None, "cluster_recovery"))
+            continue
         if it.kind == "late":
             events.append((it.begins, it.name, "late"))
         elif _is_of_outage(diary, it):
             events.append((it.begins, it.name, "missed"))
         elif diary.incident("hang", it.begins):
             events.append((it.begins, it.name, "failure"))
-        if it.kind != "channel":
-            events.append((it.ends, it.name, "recovery"))
+        events.append((it.ends, it.name, "recovery"))
     expected = [
         (at, f"{event} of {job}", "an event") for at, job, event in events if at < diary.ends
     ]
