@@ -55,12 +55,15 @@ def jumped_over_again(scenario, timing: Timing) -> set[datetime]:
     back, applied = timing.set_back, scenario.world.account.applied
     if back is None:
         return set()
+    # A new schedule may have had no tick before the step back. Its earlier times were never due.
+    earlier = (it for it in scenario.world.account.timings if it.since < timing.since)
+    reached = max([back.until, *(it.opens for it in earlier if it.job_id == timing.job_id)])
     led = (it for it in applied if isinstance(it.command, LeaderCommand))
     for before, after in pairwise(it for it in led if it.time >= timing.since):
         since, until = before.command.at, after.command.at
         step_seconds = (until - since).total_seconds() - (after.time - before.time)
-        if step_seconds > 5 and since < back.until <= until:
-            return {it for it in due_ticks(timing, back.until) if it > since}
+        if step_seconds > 5 and since < reached <= until:
+            return {it for it in due_ticks(timing, reached) if it > since}
     return set()
 
 
