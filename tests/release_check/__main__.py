@@ -123,7 +123,7 @@ STEPS = [
     *parts("full/tests", 6, FULL),
     *(Step(f"full/alone-{n}", f"{PYTEST} -m 'not slow' {it}") for n, it in enumerate(ALONE, 1)),
     *parts("future/gate", 3, FUTURE),
-    Step("seeds/fresh", FRESH_SEEDS),
+    *parts("seeds/fresh", 3, FRESH_SEEDS),
     Step("soaks/ledger", f"{SOAK}.run_history_soak --minutes 5"),
     Step("soaks/build", f"{PYTHON} -m tests.testbed.builds wheel"),
     Step("soaks/year", f"{SOAK}.year"),
