@@ -32,7 +32,7 @@ from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.holds import Hold, HoldRuns
 from croncord.state.runs.requeue import Requeue, RequeueRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion
-from croncord.state.runs.scheduling import Assignment, AssignRuns
+from croncord.state.runs.scheduling import Assignment, AssignRuns, is_blocked
 from croncord.state.state import ClusterState
 from croncord.state.tables.run_queues import Grouping
 
@@ -330,10 +330,17 @@ class PendingRuns:
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
         busy = self._policy.busy_nodes(run, job)
         placed = self._placer.place(job, run.id, target=run.required_node, avoid=avoid, busy=busy)
-        if isinstance(placed, Placed):
-            self._assign(run, job, placed)
-        else:
+        if not isinstance(placed, Placed):
             self._wait_for_node(run, job, placed)
+        elif not (run.node and is_blocked(self._state, run)):
+            self._assign(run, job, placed)
+        elif self._state.has(Rule.REQUEUE_RUNS):
+            # Since its assignment, a lost run has reconnected or a newer version's run has started.
+            self._requeue(run)
+
+    def _requeue(self, run: Run) -> None:
+        entry = Requeue(run_id=run.id, attempt=run.attempt, job_version=run.job_version)
+        self._requeued.append(entry)
 
     def _assign(self, run: Run, job: Job, placed: Placed) -> None:
         self._assigned.add(run.id)
@@ -361,9 +368,7 @@ class PendingRuns:
         # After a boot, the node would claim its run without asking whether the host was off.
         may_be_off = run.node in self._unreachable and start_window.catch_up_host(job.spec)
         if (may_be_off or self._blocks_others(run, job)) and self._state.has(Rule.REQUEUE_RUNS):
-            self._requeued.append(
-                Requeue(run_id=run.id, attempt=run.attempt, job_version=job.version)
-            )
+            self._requeue(run)
             return
         self._scan.found_no_node(run)
         if reason in (Reason.NODE_DOWN, Reason.NO_CAPACITY) and start_window.outlasts_shutdown(run):

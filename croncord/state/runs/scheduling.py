@@ -364,8 +364,7 @@ class AssignRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag=
             ):
                 continue
             # The leader may not have seen one of its own assignments that was committed meanwhile.
-            has_room = state.has_room(assignment.node, run.id) and _has_turn(state, run)
-            if not has_room or state.lock_blocker(run.id, run.locks):
+            if not state.has_room(assignment.node, run.id) or is_blocked(state, run):
                 continue
             state.fence += 1
             state.put_run(
@@ -388,6 +387,11 @@ class AssignRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag=
 
     def affected_run_ids(self) -> Iterable[str]:
         return (assignment.run_id for assignment in self.assignments)
+
+
+def is_blocked(state: ClusterState, run: Run) -> bool:
+    """Check whether another run has this one's turn or one of its locks."""
+    return not _has_turn(state, run) or bool(state.lock_blocker(run.id, run.locks))
 
 
 def _has_turn(state: ClusterState, run: Run) -> bool:

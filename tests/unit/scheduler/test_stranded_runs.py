@@ -8,6 +8,8 @@ from msgspec.structs import replace
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.failures import FailuresQuery
+from croncord.scheduler.planner import plan
+from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.runs.requeue import Requeue, RequeueRuns
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -77,6 +79,26 @@ async def test_a_run_keeps_its_version_and_jitter_until_its_node_is_down(backend
     assert [(it.id, it.node, it.due_at) for it in backend.running()] == [
         (before.id, "n3", before.due_at)
     ]
+
+
+async def test_a_run_that_has_lost_its_node_and_its_turn_waits_in_the_queue(backend):
+    target = {"nodes": ["n2", "n3"]}
+    await backend.job("sync", schedule="@manual", overlap="queue_all", target=target)
+    first = (await backend.run("sync")).id
+    await backend.decide()
+    await backend.services.jobs.patch(ADMIN, "sync", {"overlap": "allow"})
+    second = (await backend.run("sync")).id
+    await backend.decide()
+    runs = backend.state.open_runs
+    backend.down = frozenset({runs[first].node})
+    (command,) = (
+        it
+        for it in plan(backend.state, backend.facts(), PlannerTimeouts()).commands
+        if first in it.affected_run_ids()
+    )
+    assert isinstance(command, RequeueRuns)
+    await backend.schedule()
+    assert [it.id for it in await backend.end_all()] == [second, first]
 
 
 async def test_an_edit_that_finds_no_node_leaves_the_run_alone(backend):
