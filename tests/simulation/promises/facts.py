@@ -135,6 +135,7 @@ class Record(NamedTuple):
     time: float
     is_scheduled: bool
     is_backfill: bool
+    rerun_of: str
     upstream: str
     state: str
     reason: str

@@ -193,6 +193,7 @@ def _record_of(world, run):
         time=seconds("nominal_time"),
         is_scheduled=it["trigger"] in _SCHEDULED,
         is_backfill=bool(it["backfill"]),
+        rerun_of=it["rerun_of"],
         upstream=it["upstream"],
         state=str(it["state"]),
         reason=str(it["reason"] or ""),

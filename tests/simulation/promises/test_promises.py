@@ -24,6 +24,7 @@ from tests.simulation.promises.story import story_of
 pytestmark = pytest.mark.simulation
 
 SEARCHED_SEEDS = 300
+FAILED_ONCE = [1313574108]
 
 
 def check(seed):
@@ -36,7 +37,7 @@ def check(seed):
     return result.counts
 
 
-@pytest.mark.parametrize("seed", sweep(range(30), in_gate=8))
+@pytest.mark.parametrize("seed", sweep([*range(30), *FAILED_ONCE], in_gate=8))
 def test_the_promises_hold(seed):
     check(seed)
 

@@ -106,9 +106,16 @@ def _is_given_up(history, setback):
             if job is None or it.job not in (None, job.name):
                 continue
             # No scheduled run repeats the time of a backfill.
-            if (record and record.is_backfill) or not _will_be_repeated(setup, job, setback):
+            if _is_of_backfill(history, record) or not _will_be_repeated(setup, job, setback):
                 return True
     return False
+
+
+def _is_of_backfill(history, record):
+    """Whether it is a backfill's run, or a rerun of one."""
+    if record is None:
+        return False
+    return record.is_backfill or _is_of_backfill(history, history.records.get(record.rerun_of))
 
 
 def _will_be_repeated(setup, job, setback):
@@ -137,7 +144,7 @@ def wrong_failures(history, look, owed):
 def _has_succeeded_since(history, job_id, node, value):
     own = [it for it in history.records.values() if (it.job_id, it.value) == (job_id, value)]
     others = [it for it in own if it.state != "succeeded"]
-    if any(it.is_backfill for it in others):  # it asks for the work of its own times
+    if any(_is_of_backfill(history, it) for it in others):  # it asks for the work of its own times
         return False
     last = max((max(it.time, it.finished) for it in others), default=math.inf)
     return any(it.is_scheduled and it.target == node and it.time > last for it in own)
