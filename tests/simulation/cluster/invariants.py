@@ -6,7 +6,7 @@ indexes and counters say is not used.
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from datetime import timedelta
+from datetime import datetime, timedelta
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -22,6 +22,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.backlog import BACKLOG, RecordBacklog
 from croncord.state.runs.holds import EDITED
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns, DecideTicks
@@ -154,8 +155,13 @@ class Dependents(Watch):
         """Ended run and dependent job, to whether that runs."""
         self.only_on: dict[tuple[str, str], str] = {}
         """Of those, the steps that continue on the node of the ended run, to that node."""
+        self._jobs_of_backlog: dict[datetime, dict[str, Job]] = {}
+        """By the time of a decision that has a backlog, the jobs as they were then."""
 
-    def after(self, _command, outcome) -> Found:
+    def after(self, command, outcome) -> Found:
+        for series in BACKLOG.of(self.state).values():
+            self._jobs_of_backlog.setdefault(series.record.decided_at, dict(self.state.jobs))
+        is_backlog = isinstance(command, RecordBacklog)
         made = {}
         for row in (*outcome.rows, *self.state.open_runs.values()) if outcome.rows else ():
             if row.upstream:
@@ -165,10 +171,11 @@ class Dependents(Watch):
             self._closed.add(row.id)
             # A late result starts no downstream runs (reference/guarantees.md).
             if not is_correction:
-                yield from self._ended(row, made)
+                jobs = self._jobs_of_backlog[row.decided_at] if is_backlog else self.state.jobs
+                yield from self._ended(row, made, jobs)
 
-    def _ended(self, row: Run, made: dict[tuple[str, str], list[Run]]) -> Found:
-        upstream = self.state.jobs.get(row.job_id)
+    def _ended(self, row: Run, made: dict[tuple[str, str], list[Run]], jobs) -> Found:
+        upstream = jobs.get(row.job_id)
         if upstream is None or not row.fire_dependents:
             return
         bad = row.state in _BAD_END or row.reason is Reason.DEPENDENCY_FAILED
@@ -178,7 +185,7 @@ class Dependents(Watch):
             was_canceled and row.inherited.is_backfill
         ):
             return
-        for job in self.state.jobs.values():
+        for job in jobs.values():
             if job.spec.after_mode == "all":
                 continue
             wishes = {entry.on for entry in job.spec.after if entry.job == upstream.name}
