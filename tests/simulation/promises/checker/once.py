@@ -40,11 +40,22 @@ def _may_repeat(history, first, second):
         is_between = it.covers(first.began) and it.at < second.began
         if is_between and it.catches_up and not second.is_autonomous:
             return True
-    if first.node == second.node or first.time is None:
+    if first.time is None:
         return False
+    if first.node == second.node:
+        return _was_replaced_after_removal(history, first, second)
     jobs = history.versions_of(first.job_id, first.time - MARGIN, second.began)
     is_for_each_node = any(it.is_every_node for it in jobs)
     return is_for_each_node or was_abandoned(history, first) or was_abandoned(history, second)
+
+
+def _was_replaced_after_removal(history, first, second):
+    """Exception: a removed host kept running, and a new disk then took its name."""
+    left, _ = history.absence(first.node, first.began)
+    removals = (at for node, at in history.removals if node == first.node)
+    wipes = (at for host, at in history.wipes if host == first.node)
+    was_removed = first.is_autonomous and any(left <= at < first.began for at in removals)
+    return was_removed and any(first.began < at < second.began for at in wipes)
 
 
 def _may_run_beside_cron(history, first, second):
