@@ -44,6 +44,10 @@ class Observer:
             self._history.records[it.id] = _record_of(self._world, it)
             result = f"{it.state} {it.reason or ''}"
             self._world.log(f"record: {it.job} {it.nominal_time:%d %H:%M} {it.node} {result}")
+        for it in self._world.account.state.open_runs.values():
+            record = self._history.records.get(it.id)
+            if record and record.reason == "unreported" and it.is_queued:
+                del self._history.records[it.id]  # its host has left it to the leader
 
     def after_restore(self, records):
         self._note_setup()
