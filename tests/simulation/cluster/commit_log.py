@@ -286,7 +286,7 @@ class Account:
             self.verdicts.append(
                 Verdict(
                     row=row,
-                    at=command.at,
+                    at=row.decided_at if isinstance(command, RecordBacklog) else command.at,
                     job=job,
                     paused=self._is_paused(row, job, command, now),
                     cluster_paused=self.state.paused or self._just_paused("", row, command, now),

@@ -32,6 +32,11 @@ def overlaps_are_real(scenario) -> Found:
         per_node = has_own_lanes(account.definition_of(run).target)
         due = seconds(run.nominal_time)
         was_open = {other.id for other in verdict.others}
+        # It was queued under another policy, so it met the other run at the time of the edit.
+        before, after = account.first_definition_of(run), account.definition_of(run)
+        was_edited = before.overlap != "skip" and after.overlap == "skip"
+        if was_edited and any(it.id in run.detail and it.node for it in verdict.others):
+            continue
         if not any(
             any(_overlaps(scenario, other, it, due, margin) for it in scripts.get(other.id, ()))
             or ((other.id in was_open or other.id in run.detail) and _may_wait(scenario, other))

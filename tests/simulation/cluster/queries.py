@@ -178,7 +178,9 @@ def waits_for(scenario, run: Run, spec) -> list[Run]:
             continue
         theirs = {lock.partition(":")[0] for lock in account.definition_of(other).locks}
         fills = Trigger.BACKFILL in (run.trigger, other.trigger)
-        shares_lane = not fills and (not per_node or other.target == run.target)
+        # A run at boot also waits for the job's other runs on its node (reference/runs.md).
+        is_on_its_node = not spec.target.every_node and other.node == run.target
+        shares_lane = not fills and (not per_node or other.target == run.target or is_on_its_node)
         same_fill = bool(run.backfill) and other.backfill == run.backfill
         if locks & theirs or (other.job_id == run.job_id and (shares_lane or same_fill)):
             found.append(other)

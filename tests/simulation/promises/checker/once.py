@@ -146,9 +146,10 @@ def _may_be_unknown(history, script, record):
     # Exception: a restore goes back to its backup. Hosts report only what that has delegated.
     _, reported = history.absence(script.node, script.ended)
     for it in history.restores:
-        if is_lost and script.began < it.backup_at < reported:
+        is_unreported = script.began < it.backup_at < reported
+        if is_lost and is_unreported:
             return True
-        if it.covers(script.began) or it.covers(script.ended):
+        if is_unreported or it.covers(script.began) or it.covers(script.ended):
             is_uncertain = record is None or record.reason == "restored" or it.catches_up
             if is_lost or (is_uncertain and not _is_delegated_in_backup(history, script, it)):
                 return True
