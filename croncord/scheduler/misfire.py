@@ -143,6 +143,11 @@ def was_caught_up(run: Run, lateness: Lateness) -> bool:
     return run.trigger is Trigger.CATCH_UP
 
 
+def is_paced(run: Run, lateness: Lateness) -> bool:
+    """Whether this is a rate-limited catch-up run that is not due yet and blocks no other run."""
+    return was_caught_up(run, lateness) and run.attempt == 1 and run.due_at > lateness.now
+
+
 def waits_for_its_turn(job: Job, *, is_late: bool) -> bool:
     """Whether a late run waits for the job's active run instead of being skipped.
 

@@ -33,9 +33,9 @@ from croncord.scheduler.due_ticks import TICKS_PER_JOB, DueTicks
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
+    is_paced,
     starts,
     waits_for_its_turn,
-    was_caught_up,
 )
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
@@ -150,7 +150,7 @@ class _JobTicks:
             return False
         if self._placer.is_passed_over(run, self._job):
             return False
-        return run.has_node or not _is_paced(run, self._lateness)
+        return run.has_node or not is_paced(run, self._lateness)
 
     def _count_earlier(self, run: Run) -> None:
         scope = overlap_scope(self._job.spec.target, run.target)
@@ -333,8 +333,8 @@ class _JobTicks:
     def _starts_later(self, tick: datetime, starts_at: datetime) -> bool:
         if self._lateness.is_late(tick) and catch_up_host(self._job.spec):
             return True  # its host may have been off
-        is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
-        return is_paced or bool(self._job.spec.wait_for) or self._starts_in_blackout(starts_at)
+        awaits_rate = starts_at > self._lateness.now and self._lateness.is_late(tick)
+        return awaits_rate or bool(self._job.spec.wait_for) or self._starts_in_blackout(starts_at)
 
     def _verdict(
         self, run: str, tick: datetime, target: str, *, is_late: bool
@@ -507,11 +507,6 @@ def _one_for_each_group(state: ClusterState, job: Job) -> Iterator[Run]:
         yield msgspec.structs.replace(run, target="", node=run.node or "")
     for members in state.group_index.queued.get(job.id, {}).values():
         yield msgspec.structs.replace(members.next_run, target="", group="")
-
-
-def _is_paced(run: Run, lateness: Lateness) -> bool:
-    """Whether this is a rate-limited catch-up run that is not due yet and blocks no other run."""
-    return was_caught_up(run, lateness) and run.attempt == 1 and run.due_at > lateness.now
 
 
 def skip_cause(

@@ -13,7 +13,7 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.superseding import event_order
 from croncord.scheduler.deferral import without_node
-from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
+from croncord.scheduler.misfire import Lateness, is_paced, waits_for_its_turn, was_caught_up
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
@@ -162,6 +162,8 @@ class ConcurrencyPolicy:
         """Whether the run is skipped instead of waiting for the job's assigned run."""
         if job.spec.overlap != "skip" or run.attempt > 1 or queues(run):
             return False
+        if is_paced(run, self._lateness):
+            return False  # the other run may end before this one is due
         if is_for_boot_or_join(run):
             if assigned.claimed_at and assigned.claimed_at < run.decided_at:
                 return False  # the reboot has ended it, and its result follows

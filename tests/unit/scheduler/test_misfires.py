@@ -148,6 +148,24 @@ def test_caught_up_runs_start_at_the_configured_rate_and_none_is_lost(overlap):
     assert all(gap >= timedelta(seconds=9) for gap in gaps)
 
 
+@pytest.mark.parametrize(("ends_in_time", "started"), [(True, [2]), (False, [])])
+def test_a_paced_run_overlaps_only_a_run_that_is_active_when_it_is_due(ends_in_time, started):
+    cluster = Cluster()
+    cluster.add_job(misfire=Misfire(per_minute=1), overlap="skip", schedule="1,2 12 * * *")
+    cluster.now = at(100)
+    cluster.decide()
+    (first,) = cluster.claim_all()
+    for seconds in (155, 159.5):
+        cluster.now = at(seconds)
+        cluster.decide()
+    if ends_in_time:
+        cluster.finish(first)
+    cluster.now = at(160)
+    cluster.decide()
+    assert minutes(cluster.claim_all()) == started
+    assert [it.reason for it in cluster.rows] == [None if ends_in_time else "overlap"]
+
+
 def minutes_of(started):
     return [(nominal - at(0)) // timedelta(minutes=1) for nominal, _, _ in started]
 
