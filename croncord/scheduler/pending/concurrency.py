@@ -5,6 +5,7 @@
 
 from enum import Enum, auto
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import Skip, is_scheduled, overlap_with
 from croncord.domain.runs.gates import gates_of, is_for_boot_or_join, queues
@@ -12,7 +13,7 @@ from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.superseding import event_order
-from croncord.scheduler.deferral import without_node
+from croncord.scheduler.deferral import Deferrals, without_node
 from croncord.scheduler.misfire import Lateness, is_paced, waits_for_its_turn, was_caught_up
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placer
@@ -175,13 +176,24 @@ class ConcurrencyPolicy:
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
     def _skip_beside(self, run: Run, job: Job, assigned: Run) -> Skip:
-        """Return an overlap, unless the assigned run overtook this one while it lacked a node."""
+        """Return an overlap, unless the true cause is a missing node or a delay of the cluster."""
         if assigned.decided_at > run.decided_at:
             if run.reason in WITHOUT_NODE:
                 return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
             if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
                 return without_node(self._state, found, Reason.OVERLAP)
+        if self._is_overlap_by_delay(run, assigned):
+            deferrals = Deferrals(self._state, self._facts, self._placer)
+            known = deferrals.known_skip(job, run.due_at, [assigned])
+            return known or deferrals.delayed_by(job, [assigned])
         return overlap_with(assigned.id)
+
+    def _is_overlap_by_delay(self, run: Run, assigned: Run) -> bool:
+        """Whether a catch-up run is due behind a run that should have started by now."""
+        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
+            return False
+        is_overdue = assigned.claimed_at is None and assigned.due_at < run.due_at
+        return is_overdue and was_caught_up(run, self._lateness)
 
     def _replace(self, run: Run, job: Job, assigned: list[Run]) -> Skip | None:
         """Apply the `replace` policy: the newest queued run kills assigned runs; others are skipped."""

@@ -166,6 +166,16 @@ def test_a_paced_run_overlaps_only_a_run_that_is_active_when_it_is_due(ends_in_t
     assert [it.reason for it in cluster.rows] == [None if ends_in_time else "overlap"]
 
 
+def test_a_paced_run_behind_a_run_that_has_not_started_is_no_overlap():
+    cluster = Cluster()
+    misfire = Misfire(per_minute=1, window_seconds=3600)
+    cluster.add_job(misfire=misfire, overlap="skip", schedule="1,2 12 * * *")
+    for seconds in (100, 155, 160):
+        cluster.now = at(seconds)
+        cluster.decide()
+    assert [(minutes([it]), it.reason) for it in cluster.rows] == [([2], "cluster_delay")]
+
+
 def minutes_of(started):
     return [(nominal - at(0)) // timedelta(minutes=1) for nominal, _, _ in started]
 
