@@ -82,6 +82,8 @@ def _has_not_run(history, record):
     if record.reason == "dependency_failed" and upstream and upstream.state == "succeeded":
         # Exception: a user had deleted the step when that late result came.
         return all(record.job_id in it.jobs for it in history.setups_in(record.finished, math.inf))
+    if record.reason == "clock_set_back":
+        return False  # Exception: its time comes again, and gets another record.
     # Exception: a user has decided so, or another run or failure stands for it.
     if record.reason not in ("paused", "cluster_paused"):
         return record.reason not in _EXPLAINED_SKIPS

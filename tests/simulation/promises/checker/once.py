@@ -43,7 +43,7 @@ def _may_repeat(history, first, second):
     if first.time is None:
         return False
     if first.node == second.node:
-        return _was_replaced_after_removal(history, first, second)
+        return was_abandoned(history, first) or _was_replaced_after_removal(history, first, second)
     jobs = history.versions_of(first.job_id, first.time - MARGIN, second.began)
     is_for_each_node = any(it.is_every_node for it in jobs)
     return is_for_each_node or was_abandoned(history, first) or was_abandoned(history, second)
