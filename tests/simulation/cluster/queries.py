@@ -59,7 +59,9 @@ def jumped_over_again(scenario, timing: Timing) -> set[datetime]:
     earlier = (it for it in scenario.world.account.timings if it.since < timing.since)
     reached = max([back.until, *(it.opens for it in earlier if it.job_id == timing.job_id)])
     led = (it for it in applied if isinstance(it.command, LeaderCommand))
-    for before, after in pairwise(it for it in led if it.time >= timing.since):
+    for before, after in pairwise(led):
+        if after.time < timing.since:
+            continue
         since, until = before.command.at, after.command.at
         step_seconds = (until - since).total_seconds() - (after.time - before.time)
         if step_seconds > 5 and since < reached <= until:

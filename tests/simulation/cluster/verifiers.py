@@ -274,6 +274,8 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0912 - 
         # A run behind one without a node gets that node's reason (reference/runs.md).
         case Reason.NODE_DOWN if row.is_deferred:
             return ""
+        case Reason.NODE_DOWN if any(it.is_deferred and it.reason is row.reason for it in lane):
+            return ""
         # A drained node, or one with a wrong clock, gets no runs (reference/guarantees.md).
         case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
