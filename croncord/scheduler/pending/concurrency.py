@@ -182,18 +182,22 @@ class ConcurrencyPolicy:
                 return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
             if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
                 return without_node(self._state, found, Reason.OVERLAP)
-        if self._is_overlap_by_delay(run, assigned):
-            deferrals = Deferrals(self._state, self._facts, self._placer)
-            known = deferrals.known_skip(job, run.due_at, [assigned])
-            return known or deferrals.delayed_by(job, [assigned])
-        return overlap_with(assigned.id)
+        return self._skip_for_delay(run, job, assigned) or overlap_with(assigned.id)
 
-    def _is_overlap_by_delay(self, run: Run, assigned: Run) -> bool:
-        """Whether a catch-up run is due behind a run that should have started by now."""
-        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
-            return False
-        is_overdue = assigned.claimed_at is None and assigned.due_at < run.due_at
-        return is_overdue and was_caught_up(run, self._lateness)
+    def _skip_for_delay(self, run: Run, job: Job, assigned: Run) -> Skip | None:
+        """Return the skip of a scheduled run behind an earlier one whose script is not running.
+
+        Most such runs are deferred instead, but not those that a rate limit or a blackout postpones.
+        """
+        if not is_scheduled(run) or is_for_boot_or_join(run) or job.spec.wait_for:
+            return None
+        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES) or assigned.due_at >= run.due_at:
+            return None
+        deferrals = Deferrals(self._state, self._facts, self._placer)
+        if deferrals.script_of(assigned):
+            return None
+        known = deferrals.known_skip(job, run.due_at, [assigned])
+        return known or deferrals.delayed_by(job, [assigned])
 
     def _replace(self, run: Run, job: Job, assigned: list[Run]) -> Skip | None:
         """Apply the `replace` policy: the newest queued run kills assigned runs; others are skipped."""
