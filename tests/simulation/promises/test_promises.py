@@ -24,7 +24,7 @@ from tests.simulation.promises.story import story_of
 pytestmark = pytest.mark.simulation
 
 SEARCHED_SEEDS = 300
-FAILED_ONCE = [1313574108, 300389796, 2447776488, 988427598, 804138677, 2325048914]
+FAILED_ONCE = [1313574108, 300389796, 2447776488, 988427598, 804138677, 2325048914, 1774354900]
 
 
 def check(seed):

@@ -198,6 +198,8 @@ def _reported_at(history, record):
 
 
 def _has_waited(record):
+    if record.reason == "deleted":  # it was open until its job was deleted
+        return True
     return record.state != "skipped" or record.finished > record.time + MARGIN
 
 
