@@ -4,7 +4,6 @@ They are the mistakes of our family of programs. A verifier that finds none of t
 """
 
 import contextlib
-import random
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -281,9 +280,10 @@ def late_result_overwrites_a_retry(patch: Patch) -> None:
 
 @bug("identity")
 def run_ids_by_chance(patch: Patch) -> None:
-    """Each leader names a run as it likes."""
-    rng = random.Random(1)
-    patch(ticks, "tick_run_id", lambda *_args: rng.randbytes(12).hex())
+    """A run does not get the ID of its scheduled time."""
+    # The same plan must still give the same IDs, or the check of the dispatcher fails first.
+    tick_run_id = ticks.tick_run_id
+    patch(ticks, "tick_run_id", lambda *args: tick_run_id(*args)[:-4] + "0000")
 
 
 @bug("unexplained")

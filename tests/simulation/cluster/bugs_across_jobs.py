@@ -74,9 +74,9 @@ def success_is_taken_for_always(patch: Patch) -> None:
 def a_late_truth_starts_dependents_again(patch: Patch) -> None:
     """The result of a lost run counts as another end."""
 
-    def eager(state, row, command):
+    def eager(state, row, command, **options):
         state.lost.pop(row.id, None)
-        return end_run(state, structs.replace(row, reconnected=None), command)
+        return end_run(state, structs.replace(row, reconnected=None), command, **options)
 
     end_run = endings.end_run
     patch(results, "end_run", eager)
