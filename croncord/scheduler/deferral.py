@@ -74,6 +74,12 @@ class Deferrals:
                 return skip
         return None
 
+    def skip_behind(self, run: Run, job: Job, earlier: Run) -> Skip | None:
+        """Treat a run like a deferred one, counting from when it is due to start."""
+        if skip := self.known_skip(job, run.due_at, [earlier]):
+            return skip
+        return self.delayed_by(job, [earlier]) if self._has_waited_too_long(run) else None
+
     def past_skip(self, job: Job, scheduled_at: datetime, target: str) -> Skip | None:
         """Return the skip for a time that is decided only after the overlapping run has finished."""
         for run in self._state.recent.get(job.id, ()):
@@ -135,6 +141,9 @@ class Deferrals:
     ) -> Skip | None:
         return skip_for(scheduled_at, run, job, script, self._facts.now, level=self._state.level)
 
+    def _has_waited_too_long(self, run: Run) -> bool:
+        return self._facts.now - max(run.due_at, run.decided_at) > DEFERRED_FOR
+
     def _skip_deferred(self, run: Run) -> Skip | None:
         job = self._state.job_version(run.job_id, run.job_version)
         if job is None:
@@ -149,10 +158,9 @@ class Deferrals:
         if skip is None:  # a result can be committed between the plan and its deferral
             scope = overlap_scope(job.spec.target, run.target)
             skip = self.past_skip(job, run.nominal_time, scope)
-        waited = self._facts.now - max(run.due_at, run.decided_at)
         if skip is not None:
             return true_cause(skip, [run])
-        if not earlier or waited <= DEFERRED_FOR:
+        if not earlier or not self._has_waited_too_long(run):
             return None
         blocker = self._state.lock_blocker(run.id, run.locks)
         if blocker and not any(other.has_node for other in earlier):

@@ -92,7 +92,7 @@ class ConcurrencyPolicy:
             if skip := self._replace(run, job, assigned):
                 return skip
         elif assigned and self._is_skipped(run, job, assigned[0]):
-            return self._skip_beside(run, job, assigned[0])
+            return self._skip_beside(run, job, assigned[0]) or Turn.WAIT
         return Turn.WAIT if assigned else Turn.START
 
     def skip_of_assigned(self, run: Run) -> Skip | None:
@@ -175,29 +175,22 @@ class ConcurrencyPolicy:
             return False  # a run that is reported after an outage may have ended long ago
         return not waits_for_its_turn(job, is_late=was_caught_up(run, self._lateness))
 
-    def _skip_beside(self, run: Run, job: Job, assigned: Run) -> Skip:
-        """Return an overlap, unless the true cause is a missing node or a delay of the cluster."""
+    def _skip_beside(self, run: Run, job: Job, assigned: Run) -> Skip | None:
+        """Return an overlap or its true cause. None lets the run wait, as a deferred one does."""
         if assigned.decided_at > run.decided_at:
             if run.reason in WITHOUT_NODE:
                 return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
             if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
                 return without_node(self._state, found, Reason.OVERLAP)
-        return self._skip_for_delay(run, job, assigned) or overlap_with(assigned.id)
+        if not self._is_judged_by_script(run, job, assigned):
+            return overlap_with(assigned.id)
+        return Deferrals(self._state, self._facts, self._placer).skip_behind(run, job, assigned)
 
-    def _skip_for_delay(self, run: Run, job: Job, assigned: Run) -> Skip | None:
-        """Return the skip of a scheduled run behind an earlier one whose script is not running.
-
-        Most such runs are deferred instead, but not those that a rate limit or a blackout postpones.
-        """
+    def _is_judged_by_script(self, run: Run, job: Job, assigned: Run) -> bool:
+        """Whether it is a scheduled run that was not deferred, because it was to start later."""
         if not is_scheduled(run) or is_for_boot_or_join(run) or job.spec.wait_for:
-            return None
-        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES) or assigned.due_at >= run.due_at:
-            return None
-        deferrals = Deferrals(self._state, self._facts, self._placer)
-        if deferrals.script_of(assigned):
-            return None
-        known = deferrals.known_skip(job, run.due_at, [assigned])
-        return known or deferrals.delayed_by(job, [assigned])
+            return False
+        return self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES) and assigned.due_at < run.due_at
 
     def _replace(self, run: Run, job: Job, assigned: list[Run]) -> Skip | None:
         """Apply the `replace` policy: the newest queued run kills assigned runs; others are skipped."""

@@ -148,32 +148,51 @@ def test_caught_up_runs_start_at_the_configured_rate_and_none_is_lost(overlap):
     assert all(gap >= timedelta(seconds=9) for gap in gaps)
 
 
-@pytest.mark.parametrize(("ends_in_time", "started"), [(True, [2]), (False, [])])
-def test_a_paced_run_overlaps_only_a_run_that_is_active_when_it_is_due(ends_in_time, started):
-    cluster = Cluster()
-    cluster.add_job(misfire=Misfire(per_minute=1), overlap="skip", schedule="1,2 12 * * *")
-    cluster.now = at(100)
-    cluster.decide()
-    (first,) = cluster.claim_all()
-    for seconds in (155, 159.5):
-        cluster.now = at(seconds)
-        cluster.decide()
-    if ends_in_time:
-        cluster.finish(first)
-    cluster.now = at(160)
-    cluster.decide()
-    assert minutes(cluster.claim_all()) == started
-    assert [it.reason for it in cluster.rows] == [None if ends_in_time else "overlap"]
-
-
-def test_a_paced_run_behind_a_run_that_has_not_started_is_no_overlap():
+def pace_behind_a_late_run(*, is_claimed=True):
+    """The run of 12:01 is due at 100 s, and that of 12:02 at 160 s. It is 159.5 s."""
     cluster = Cluster()
     misfire = Misfire(per_minute=1, window_seconds=3600)
     cluster.add_job(misfire=misfire, overlap="skip", schedule="1,2 12 * * *")
-    for seconds in (100, 155, 160):
+    cluster.now = at(100)
+    cluster.decide()
+    if is_claimed:
+        cluster.claim_all()
+    for seconds in (155, 159.5):
         cluster.now = at(seconds)
         cluster.decide()
+    return cluster
+
+
+@pytest.mark.parametrize("ends_at", [159.5, 170])
+def test_a_paced_run_starts_after_a_run_that_is_active_only_because_it_was_late(ends_at):
+    cluster = pace_behind_a_late_run()
+    cluster.run_until(at(ends_at))
+    cluster.finish(cluster.open_runs()[0])
+    cluster.run_until(at(ends_at + 1))
+    assert minutes(cluster.claim_all()) == [2]
+
+
+@pytest.mark.parametrize("is_claimed", [False, True])
+def test_a_paced_run_waits_for_a_late_run_for_30_seconds(is_claimed):
+    cluster = pace_behind_a_late_run(is_claimed=is_claimed)
+    cluster.run_until(at(189))
+    assert cluster.rows == []
+    cluster.run_until(at(192))
     assert [(minutes([it]), it.reason) for it in cluster.rows] == [([2], "cluster_delay")]
+
+
+def test_a_paced_run_overlaps_a_script_that_takes_too_long_in_any_case():
+    cluster = Cluster()
+    cluster.add_job(misfire=Misfire(per_minute=1), overlap="skip", schedule="1,2,3 12 * * *")
+    cluster.run_until(at(60))
+    cluster.claim_all()
+    for seconds in (155, 215, 216):
+        cluster.now = at(seconds)
+        cluster.decide()
+    assert [(minutes([it]), it.reason) for it in cluster.rows] == [
+        ([2], "overlap"),
+        ([3], "overlap"),
+    ]
 
 
 def minutes_of(started):
