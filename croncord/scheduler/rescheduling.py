@@ -77,8 +77,8 @@ def resumption(
 ) -> JobDecisions | None:
     """Return the decision that continues a job where it was before its clock was behind, if any.
 
-    If the clock was corrected while the daemon was stopped, a job that is not autonomous gets one
-    skipped record with the reason `clock_set_back`.
+    The step may also have been an outage, or a wrong clock's second jump ahead. The job therefore
+    gets one skipped record with the reason `clock_set_back`.
     """
     job = timetable.job
     until = processed_until(
@@ -86,8 +86,7 @@ def resumption(
     )
     if until is None or job.next_due is None or job.next_due > until:
         return None
-    # Without an observed step it may have been an outage. The nodes record delegated times.
-    has_record = lateness.passed_over is None and not state.delegations.of_job(job.id)
+    has_record = not state.delegations.of_job(job.id)  # the nodes record delegated times
     return JobDecisions(
         job_id=job.id,
         job_version=job.version,

@@ -297,6 +297,8 @@ class Calendars(Watch):
             if any(self._changed[calendar.spec.name] > recent for calendar in named):
                 continue
             for made in batch.decisions:
+                if made.reason is Reason.CLOCK_SET_BACK:  # it stands for many times
+                    continue
                 closed = any(_closes(calendar.spec, made.nominal_time) for calendar in named)
                 # A pause also skips the time, under its own reason (jobs/pausing.md).
                 if closed and made.reason not in {Reason.CALENDAR, *PAUSES}:

@@ -4,15 +4,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from itertools import pairwise
 
 from croncord.domain.model import Target, timing
-from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.schedule import compile_all
 from croncord.state.cluster.settings import SetLabelLimits
-from croncord.state.command import LeaderCommand
 from croncord.state.runs.scheduling import DecideTicks
 from tests.simulation.cluster.commit_log import Timing
 from tests.simulation.cluster.descriptions import seconds
@@ -51,22 +49,20 @@ def _ticks_after(timing: Timing, instant: datetime) -> Iterator[datetime]:
 
 
 def jumped_over_again(scenario, timing: Timing) -> set[datetime]:
-    """Return the recurring ticks that a step forward skipped, if it undid the step back."""
+    """Return the recurring ticks that a step forward skipped, and for which one record stands."""
     back, applied = timing.set_back, scenario.world.account.applied
     if back is None:
         return set()
     # A new schedule may have had no tick before the step back. Its earlier times were never due.
     earlier = (it for it in scenario.world.account.timings if it.since < timing.since)
     reached = max([back.until, *(it.opens for it in earlier if it.job_id == timing.job_id)])
-    led = (it for it in applied if isinstance(it.command, LeaderCommand))
-    for before, after in pairwise(led):
-        if after.time < timing.since:
-            continue
-        since, until = before.command.at, after.command.at
-        step_seconds = (until - since).total_seconds() - (after.time - before.time)
-        if step_seconds > 5 and since < reached <= until:
-            return {it for it in due_ticks(timing, reached) if it > since}
-    return set()
+    decided = (it.command for it in applied if isinstance(it.command, DecideTicks))
+    found = set()
+    for batch in (it for command in decided for it in command.jobs if it.job_id == timing.job_id):
+        if any(it.reason is Reason.CLOCK_SET_BACK for it in batch.decisions):
+            ticks = (it for it in due_ticks(timing, reached) if batch.due <= it)
+            found.update(it for it in ticks if batch.next_due is None or it < batch.next_due)
+    return found
 
 
 @dataclass(frozen=True)

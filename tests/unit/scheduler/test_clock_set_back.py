@@ -187,7 +187,7 @@ def test_a_clock_that_returns_from_the_past_repeats_and_misses_nothing(behind_se
     cluster.now = at(600)
     be_behind(cluster, behind_seconds, corrected_at=at(700), is_stopped=is_stopped)
     assert not cluster.open_runs()
-    assert [row.reason for row in cluster.rows] == [None, *["clock_set_back"] * (1 + is_stopped)]
+    assert [row.reason for row in cluster.rows] == [None, "clock_set_back", "clock_set_back"]
     assert cluster.state.jobs[job.id].next_due == at(86400 + 60)
 
 
@@ -211,7 +211,19 @@ def test_a_clock_that_returns_from_the_past_catches_up_on_the_time_that_it_kept_
     cluster.add_job(schedule="1 12 * * *")
     be_behind(cluster, 10 * DAYS, corrected_at=at(700))
     assert [run.nominal_time for run in cluster.open_runs()] == [at(60)]
-    assert [row.reason for row in cluster.rows] == ["clock_set_back"]
+    assert [row.reason for row in cluster.rows] == ["clock_set_back"] * 2
+
+
+def test_a_second_jump_ahead_leaves_a_record_of_the_times_that_it_skips():
+    cluster = Cluster()
+    cluster.add_job(schedule="0 14 * * *")
+    cluster.be_ahead(5 * 3600)
+    before = len(cluster.rows)
+    cluster.passed_over = cluster.now, at(6 * 3600)
+    cluster.now = at(6 * 3600)
+    cluster.decide()
+    (record,) = cluster.rows[before:]
+    assert (record.nominal_time, record.reason) == (at(2 * 3600), "clock_set_back")
 
 
 def test_a_step_forward_within_the_recurring_times_catches_up():
