@@ -279,6 +279,11 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0912 - 
         # A drained node, or one with a wrong clock, gets no runs (reference/guarantees.md).
         case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
+        # A run that has followed an edit names the target for which it waited.
+        case Reason.NO_TARGET if row.detail.startswith("before the job was edited"):
+            before = scenario.world.account.first_definition_of(row)
+            if verdict.joined.intersection(matching(scenario, before, row.target)):
+                return "nodes matched"
         case Reason.NO_TARGET if verdict.joined.intersection(matching(scenario, spec, row.target)):
             return "nodes match"
         case Reason.NO_CAPACITY if not is_limited(scenario):
@@ -358,7 +363,9 @@ def nothing_starts_too_early_or_beyond_its_window(scenario) -> Found:
         if is_prompt and spec.overlap in ("skip", "allow"):
             late = witness.began - seconds(max(run.due_at, run.assigned_at or run.due_at))
             waited = seconds(run.assigned_at or run.due_at) - seconds(run.due_at)
-            window = max(spec.misfire.window_seconds, LATE_AFTER_SECONDS) + 10
+            # A run that has followed an edit waited under its first window (reference/runs.md).
+            first = account.first_definition_of(run).misfire
+            window = max(spec.misfire.window_seconds, first.window_seconds, LATE_AFTER_SECONDS) + 10
             # A tick may be decided a little late and then get another node within its window.
             if late > window or waited > window + LATE_AFTER_SECONDS:
                 yield (
