@@ -1,6 +1,6 @@
 """CronCord: a distributed, highly available cron scheduler."""
 
-__version__ = "0.7.0.dev0"
+__version__ = "0.8.0.dev0"
 """The next release. A build replaces it with the commit's version: see deploy/build_version.py."""
 
 if __version__.endswith(".dev0"):

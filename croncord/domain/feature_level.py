@@ -22,10 +22,10 @@ from typing import Any, Final
 import msgspec
 from msgspec import inspect
 
-LEVEL: Final = 7
+LEVEL: Final = 8
 """The highest feature level that this release supports."""
 
-FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0")
+FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0")
 """The first release that supports each feature level, starting at 1."""
 
 

@@ -1,7 +1,7 @@
 ---
 namespace: croncord
 name: cluster
-version: 0.7.0
+version: 0.8.0
 description: Deploys CronCord, a distributed cron scheduler, and manages its jobs
 readme: README.md
 authors: [The CronCord authors]

@@ -175,7 +175,7 @@ def test_steps_have_distinct_names_and_name_paths_that_exist():
 
 
 def test_differences_from_the_latest_release_apply_to_its_tests():
-    release = releases()[-1]
+    release = next(it for it in releases() if it.level == 6)
     plan = plan_of(release)
     assert all((release.source / it).exists() for it in plan.paths("nodes"))
     for path, text in edited_tests(release.source, plan).items():

@@ -79,7 +79,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("suite", choices=SUITES)
     arguments, options = parser.parse_known_args()
-    suite, release = arguments.suite, releases()[-1]
+    suite, release = arguments.suite, next(it for it in releases() if it.level == 6)
     plan, has_old_clients = plan_of(release), suite == "old-clients"
     with tempfile.TemporaryDirectory(prefix="croncord-previous-") as place:
         tree = Path(place)

@@ -1,6 +1,6 @@
 # Members in different zones that run no jobs, two pools of workers, Vault and an Ingress.
 # You create the Secrets, so this also works with Argo CD.
-image: registry.example.com/croncord:0.7.0
+image: registry.example.com/croncord:0.8.0
 imagePullSecrets: [registry]
 clusterSecret: {existingSecret: croncord-cluster-secret}
 workerToken: {existingSecret: croncord-worker-token}

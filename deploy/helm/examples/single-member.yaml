@@ -1,5 +1,5 @@
 # One member without TLS, for a trial.
-image: registry.example.com/croncord:0.7.0
+image: registry.example.com/croncord:0.8.0
 clusterSecret: {existingSecret: croncord-cluster-secret}
 tls: {enabled: false}
 members:
