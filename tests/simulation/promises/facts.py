@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
-NEWEST_LEVEL = 7
+NEWEST_LEVEL = 8
+PROMISED_LEVEL = 7
+"""The promises hold without exceptions from this feature level on."""
 MARGIN = 5
 """A change this close to a scheduled time may or may not apply to it."""
 RESPONSE_SECONDS = 20
@@ -100,7 +102,7 @@ class Setup:
 
     @property
     def is_upgraded(self):
-        return self.level == NEWEST_LEVEL
+        return self.level >= PROMISED_LEVEL
 
 
 class Start(NamedTuple):
