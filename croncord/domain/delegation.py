@@ -11,7 +11,14 @@ from croncord.domain.feature_level import since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import with_jitter
-from croncord.domain.runs.lifecycle import REASONS_SINCE_7, MaybeReason, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import (
+    REASONS_SINCE_7,
+    REASONS_SINCE_8,
+    MaybeReason,
+    Reason,
+    RunState,
+    Trigger,
+)
 from croncord.domain.runs.record import Kill, Run, run_id, tick_key
 from croncord.domain.runs.start_window import REPEATED_HOURS
 
@@ -82,7 +89,7 @@ class Delegation(Value, frozen=True, kw_only=True):
     """The keys in `BACKLOG` that may have its unreported times."""
     excess: int = 0
     """How many more times it has lately reported than one per second of the schedule."""
-    stops: Annotated[tuple[tuple[Instant, MaybeReason], ...], REASONS_SINCE_7] = ()
+    stops: Annotated[tuple[tuple[Instant, MaybeReason], ...], REASONS_SINCE_7, REASONS_SINCE_8] = ()
     """Each time at which the job was paused or deleted, or no longer so, since the recall."""
     kill: Kill | None = None
     """From a deletion, for the runs that the node has yet to report."""

@@ -213,6 +213,11 @@ class Rule(Enum):
     ENDS_AT_UPGRADE = 7, "The upgrade ends the alerts that an older release has left open"
     DONE_WITH_SAME_VALUES = 7, "A success with other values does not do the work of a lost time"
 
+    # A run with a fault fails without a reason and without its exit code.
+    RESULT_FAULTS = 8, "A lost artifact or an unfinished search fails a run with its own reason"
+    # A worker's log cannot be read if all of its replicas were down or full.
+    ADDED_REPLICAS = 8, "A member that stores a log for its replicas joins them"
+
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level
 

@@ -19,6 +19,7 @@ from croncord.domain.runs.record import (
     FILES_FROM,
     NO_FILES,
     Execution,
+    Fault,
     LogInfo,
     Messages,
     Run,
@@ -41,6 +42,10 @@ class LogKey(msgspec.Struct, frozen=True, order=True):
         """The key of this attempt's artifacts, which are stored like a log."""
         return LogKey(self.run_id, self.attempt + FILES_FROM)
 
+    @property
+    def is_files(self) -> bool:
+        return self.attempt >= FILES_FROM
+
 
 class LogChunk(msgspec.Struct, frozen=True):
     """Consecutive bytes of one stream of a log.
@@ -54,6 +59,15 @@ class LogChunk(msgspec.Struct, frozen=True):
     next_offset: int
     milliseconds: int
     """The time at which the shim read the bytes, relative to the start of the run."""
+    is_gap: bool = False
+    """Whether it is the marker for missing output."""
+    is_preview: bool = False
+    """Whether it is a message that the next output supersedes."""
+
+    @property
+    def is_text(self) -> bool:
+        """Whether it belongs to the text that every reader shows, unlike a message of the node."""
+        return self.stream != "system" or self.is_gap
 
 
 class LogStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,6 +133,8 @@ class SearchAnswer(msgspec.Struct, frozen=True):
     searched: int
     """How many logs were searched, from the first. The rest need another request."""
     problem: str = ""
+    incomplete: int = 0
+    """How many of the searched logs lack a part of their output."""
 
 
 class ScriptOutputs(Protocol):
@@ -163,6 +179,17 @@ class OutputBehind(Exception):
 
 class RunLogs(ScriptOutputs, Protocol):
     """The log store: local writes, replication from peers and reads from any node."""
+
+    async def append(
+        self, key: LogKey, offset: int, frames: bytes, *, needs_room: bool = False
+    ) -> int:
+        """See `ScriptOutputs`. A node without room marks a gap; `needs_room` raises StoreError."""
+
+    async def put(self, key: LogKey, frames: bytes) -> LogInfo:
+        """Store a whole log. Raises StoreError if this node has no room."""
+
+    def require_room(self) -> None:
+        """Raise StoreError if this node has no room for logs."""
 
     async def reopen_recovered(self, key: LogKey) -> None:
         """Let the writer continue a log that was closed before its end, because its run was lost."""
@@ -490,6 +517,7 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     """The log line that explains an unsuccessful end."""
     has_failure_text: bool = False
     """Whether `error` is a line with one of the job's `fail_on_text`."""
+    fault: Fault | None = None
     execution: Execution | None = None
     files: RunFiles = NO_FILES
     image_digest: str = ""

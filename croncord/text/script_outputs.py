@@ -64,6 +64,10 @@ class CommandLines:
         self._partial[stream] = rest[: LINE_BYTES_MAX + 1] if may_be_command else None
         return [line[: LINE_BYTES_MAX + 1] for line in lines if line.startswith(_MARK)]
 
+    def drop_open_lines(self) -> None:
+        """Forget the lines that a gap has cut."""
+        self._partial.clear()
+
     def end(self) -> list[bytes]:
         """Return the command lines that lack a final newline."""
         lines = [line for line in self._partial.values() if line and line.startswith(_MARK)]

@@ -48,6 +48,9 @@ class MessageReader:
         for line in self._lines.feed(stream, data):
             self._read(line)
 
+    def drop_open_lines(self) -> None:
+        self._lines.drop_open_lines()
+
     def end(self) -> Messages:
         """Read the lines that lack a final newline, and return all messages."""
         for line in self._lines.end():

@@ -221,6 +221,11 @@ class Reason(StrEnum):
     or may still be running."""
     LOG_TEXT = "log_text"
     """The exit code meant success, but the log contains one of the job's `fail_on_text`."""
+    LOG_NOT_SEARCHED = "log_not_searched"
+    """The exit code meant success, but a part of the log could not be searched for the job's
+    `fail_on_text`."""
+    ARTIFACT_NOT_STORED = "artifact_not_stored"
+    """The exit code meant success, but a file in `$CRONCORD_FILES` could not be stored."""
 
 
 WITHOUT_NODE = frozenset(
@@ -249,9 +254,14 @@ _SINCE_4 = since(
 _SINCE_5 = since(5, "file_replaced", "rollout_held", "node_stopped")
 _SINCE_6 = since(6, "host_off", "unreported")
 REASONS_SINCE_7 = since(7, "log_text")
-KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]
+REASONS_SINCE_8 = since(8, "log_not_searched", "artifact_not_stored")
+KnownReason = Annotated[
+    Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7, REASONS_SINCE_8
+]
 """A reason with its feature level marks, for fields of the replicated state."""
-MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7]
+MaybeReason = Annotated[
+    Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7, REASONS_SINCE_8
+]
 
 LOGS_NOT_STORED = "could not store the run's logs"
 """A node's own warning. The run's detail adds the cause."""

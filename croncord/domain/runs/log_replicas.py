@@ -19,11 +19,16 @@ REPLICAS = 3
 """Number of nodes that store a run's logs, including the executing node."""
 
 
-def choose_replicas(run_id: str, executor: str, up: Sequence[str]) -> tuple[str, ...]:
-    """Return the nodes that store the logs: the executor, then others by rendezvous hashing."""
+def choose_replicas(
+    run_id: str, executor: str, up: Sequence[str], avoid: Collection[str] = ()
+) -> tuple[str, ...]:
+    """Return the nodes that store the logs: the executor, then others by rendezvous hashing.
+
+    Those in `avoid` are chosen only if there are too few others.
+    """
     others = sorted(
         (name for name in up if name != executor),
-        key=lambda name: stable_hash(run_id, name),
+        key=lambda name: (name not in avoid, stable_hash(run_id, name)),
         reverse=True,
     )
     return (executor, *others[: REPLICAS - 1])

@@ -40,6 +40,15 @@ class LogInfo(Value, frozen=True, kw_only=True):
     recovered: Literal["", "quorum", "partial"] = ""
     """How the log was recovered after its node was lost: from enough copies to include all
     confirmed data, or from fewer. Empty if the writing node closed it."""
+    added_replica: Annotated[str, since(8)] = ""
+    """The member that a worker has sent the log to, if that is none of the attempt's replicas."""
+
+
+class Fault(Value, frozen=True, kw_only=True):
+    """Why an attempt is no success, whatever its script's exit code means."""
+
+    reason: KnownReason
+    error: str
 
 
 class RunFiles(Value, frozen=True, kw_only=True):

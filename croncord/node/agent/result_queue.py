@@ -10,6 +10,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.domain.feature_level import Rule, needed_level
+from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.gates import is_for_boot_or_join
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -18,7 +19,7 @@ from croncord.node.agent.encrypted_outputs import sealed_messages
 from croncord.protocol.ports import LogKey, ProcessEnd, Vault
 from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.state.port import ReplicatedState
-from croncord.state.runs.results import FinishRuns, RunResult
+from croncord.state.runs.results import FinishRuns, RunResult, exit_codes_of
 from croncord.state.state import ClusterState
 
 DETAIL_CHARACTERS: Final = 1000
@@ -78,6 +79,7 @@ def result_of(
         kill_proof=end.kill_proof,
         error=end.error,
         has_failure_text=end.has_failure_text,
+        fault=end.fault,
         execution=end.execution,
     )
 
@@ -178,6 +180,10 @@ class ResultQueue:
 
     async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
         """Remove what the cluster's feature level does not support. Raises CronCordError."""
+        if any(it.fault for it in batch) and not self._replica.state.has(Rule.RESULT_FAULTS):
+            await self._replica.barrier()  # after a restart, this node may not know the level yet
+        if not self._replica.state.has(Rule.RESULT_FAULTS):
+            batch = tuple(map(self._below_level_8, batch))
         has_details = any(
             it.error or it.execution or it.reason is Reason.NODE_STOPPED for it in batch
         )
@@ -194,6 +200,21 @@ class ResultQueue:
         if self._replica.state.has(Rule.EXTENDED_RESULTS):
             return batch
         return tuple(map(_below_level_4, batch))
+
+    def _below_level_8(self, result: RunResult) -> RunResult:
+        """Report a fault as a failure without an exit code, which could count as a success."""
+        if result.fault is None:
+            return result
+        error = result.fault.error
+        result = msgspec.structs.replace(result, fault=None)
+        state = self._replica.state
+        run = state.run(result.run_id)
+        if run is None or result.exit_code is None or result.reason or result.has_failure_text:
+            return result
+        meaning, _ = meaning_of(exit_codes_of(state, run), result.exit_code)
+        if meaning is not RunState.SUCCEEDED:
+            return result
+        return msgspec.structs.replace(result, state=RunState.FAILED, exit_code=None, error=error)
 
     def _below_level_5(self, result: RunResult) -> RunResult:
         if result.reason is Reason.NODE_STOPPED:

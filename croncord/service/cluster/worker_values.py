@@ -56,6 +56,7 @@ def bounded_result(result: RunResult, now: datetime) -> RunResult:
         cpu_seconds=result.cpu_seconds and _amount(result.cpu_seconds),
         excerpt=result.excerpt[:RESULT_TEXT_CHARACTERS_MAX],
         error=result.error[:ERROR_CHARACTERS],
+        fault=result.fault and replace(result.fault, error=result.fault.error[:ERROR_CHARACTERS]),
         execution=result.execution and result.execution.bounded(),
         detail=result.detail[:RESULT_TEXT_CHARACTERS_MAX],
         image_digest=result.image_digest if _IMAGE_DIGEST.fullmatch(result.image_digest) else "",

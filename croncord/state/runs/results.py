@@ -18,7 +18,16 @@ from croncord.domain.runs.lifecycle import (
     RunState,
     move,
 )
-from croncord.domain.runs.record import NO_FILES, Execution, Kill, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.record import (
+    NO_FILES,
+    Execution,
+    Fault,
+    Kill,
+    LogInfo,
+    Messages,
+    Run,
+    RunFiles,
+)
 from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
@@ -84,6 +93,7 @@ class RunResult(Part, frozen=True, kw_only=True):
     The first such line is the error even with a failing exit code, so an acknowledgment lasts while
     that line stays the same. Only a run that would have succeeded gets the reason `log_text`.
     """
+    fault: Annotated[Fault | None, since(8)] = None
 
 
 class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="FinishRuns"):
@@ -136,6 +146,7 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
         is_trusted = is_from_node or not state.has(Rule.NODES_CONFIRM_KILLS)
         kill = _kill_after(run, result) if is_trusted else run.kill
         ended = _judged(state, _with_result(run, result, state_after, by, kill), result, self.at)
+        ended = _with_added_replicas(state, ended)
         if state.has(Rule.ATTEMPT_DETAILS):
             ended = msgspec.structs.replace(ended, error=_error(ended, result))
         if is_trusted and is_owed_retry(state, ended):
@@ -166,17 +177,28 @@ def _is_declined(run: Run, result: RunResult) -> bool:
 
 def _judged(state: ClusterState, ended: Run, result: RunResult, at: datetime) -> Run:
     """Apply the job's rules to a node's result: exit code 3 may mean a warning, for example."""
-    ended = with_meaning(ended, _exit_codes(state, ended))
+    ended = with_meaning(ended, exit_codes_of(state, ended))
     # Not the node's decision, because it cannot know which exit codes mean success.
     if result.has_failure_text and ended.state is RunState.SUCCEEDED:
         ended = msgspec.structs.replace(ended, state=RunState.FAILED, reason=Reason.LOG_TEXT)
+    if result.fault is not None and ended.state is RunState.SUCCEEDED:
+        ended = msgspec.structs.replace(ended, state=RunState.FAILED, reason=result.fault.reason)
     ended = with_checked_items(state, ended)
     if ended.had_no_work and _follows_failure(state, ended, at):
         ended = as_nothing_after_failure(ended)
     return with_wait_warning(state, ended)
 
 
-def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
+def _with_added_replicas(state: ClusterState, run: Run) -> Run:
+    """Let readers and copies find a log or artifacts that none of the replicas could take."""
+    named = (run.log.added_replica, run.files.stored.added_replica)
+    added = [it for it in named if it in state.nodes.index.members]
+    if not added:
+        return run
+    return msgspec.structs.replace(run, replicas=tuple(dict.fromkeys((*run.replicas, *added))))
+
+
+def exit_codes_of(state: ClusterState, run: Run) -> ExitCodes:
     """Return those of the run's version, or the current ones if a lost run has outlived it."""
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     return job.spec.exit_codes if job else ExitCodes()
@@ -195,6 +217,8 @@ def _error(run: Run, result: RunResult) -> str:
     """Return the error to store. A node cannot know whether the job accepts an exit code."""
     if status(run).broke != "retried":
         return ""
+    if result.fault is not None and run.reason is result.fault.reason:
+        return result.fault.error
     return run.detail if run.reason is Reason.START_FAILED else result.error
 
 
