@@ -548,7 +548,8 @@ GET_LOG = Operation(
     "GET /api/v1/runs/{run}/log",
     LogQuery,
     bytes,
-    "Get a run's logs as raw bytes or as server-sent events. A HEAD request returns the size",
+    "Get a run's logs as raw bytes or as server-sent events. A HEAD request returns the size. "
+    "Missing output is replaced by a line in brackets, whose event has `gap: true`",
     media=("text/plain", "text/event-stream"),
 )
 GET_WORKFLOW = Operation(

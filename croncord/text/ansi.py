@@ -16,6 +16,8 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
+from croncord.text.cuts import without_sequences
+
 _SEQUENCE = re.compile(
     r"\x1b\[([0-9;:]*)m"  # SGR
     r"|\x1b\[([0-9]*)([CDGJK])"  # cursor forward, back, to a column; erase
@@ -176,6 +178,14 @@ def line_html(line: bytes) -> str:
 def plain_text(line: bytes) -> str:
     """Return the text that a terminal shows for one log line."""
     return _visible(line.decode("utf-8", "replace"))
+
+
+def plain_lines(lines: bytes) -> str | None:
+    """Return the text of many lines in one quick step; None if one of them is redrawn."""
+    lines = lines.replace(b"\r\n", b"\n")
+    if is_redrawn(lines):
+        return None
+    return without_sequences(lines).decode("utf-8", "replace")
 
 
 def readable(text: str) -> str:

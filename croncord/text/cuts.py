@@ -5,6 +5,11 @@ from typing import Final
 
 SEQUENCE_BYTES_MAX: Final = 2048
 """A longer escape sequence may be cut, because it may never end."""
+ESCAPE: Final = b"\x1b"
+SEQUENCE: Final = re.compile(
+    rb"(\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)|[ -/]*[0-~]?)\x0f?)"
+)
+"""What `croncord.text.ansi` removes, and the shift-in that `tput sgr0` can append."""
 
 _OPEN_SEQUENCE = re.compile(rb"\x1b(?:\[[0-?]*[ -/]*|[\]PX^_][^\x07\x1b\n]*\x1b?|[ -/]*)\Z")
 _OPEN_CHARACTER = re.compile(
@@ -32,6 +37,10 @@ def cut_after(data: bytes, index: int) -> int:
 def without_open_end(data: bytes) -> bytes:
     """Remove an incomplete character or escape sequence from the end."""
     return data[: cut_before(data, len(data))]
+
+
+def without_sequences(data: bytes) -> bytes:
+    return SEQUENCE.sub(b"", data) if ESCAPE in data else data
 
 
 def first_character(data: bytes) -> int:

@@ -47,6 +47,9 @@ _RUN_SCRIPT: Final = re.compile(
     r"(?<![\w.@+-])(?:/[\w.@+-]+){0,30}?/(?:croncord|(?:croncord-)?[0-9a-v]{24}\.\d[\w-]*)/script\b"
 )
 _SHELL_PREFIX: Final = re.compile(r"^(?:/\S+/)?script: (?=line \d+: )")
+_REPLACED: Final = re.compile(r"script|[\u2400-\u2421\ufffd]")
+"""What `plain_line` may have put in place of other text."""
+_COLON_AT_END: Final = re.compile(r":\s*\n")
 _PULL_ENDS: Final = ("pulled the image ", "using the node's copy of the image ")
 """The container driver prints one of these after the output of a pull."""
 _WRAPPER: Final = re.compile(rf"{ABOUT_SERVICE}|Error: a command exited with code \d+$")
@@ -165,6 +168,18 @@ def is_source_of(line: str, error: str) -> bool:
     if text.endswith(":") or len(text) > _COMPARED_CHARACTERS:
         return error.startswith(text[:_COMPARED_CHARACTERS])
     return bool(text) and text == error
+
+
+def may_have_source(lines: str, error: str) -> bool:
+    """Return False if `is_source_of` holds for none of these plain lines. Much faster than that."""
+    start = error[:_COMPARED_CHARACTERS]
+    if _unchanged_part(start) in lines:
+        return bool(error)
+    return bool(_COLON_AT_END.search(lines)) and _unchanged_part(start.partition(":")[0]) in lines
+
+
+def _unchanged_part(text: str) -> str:
+    return max(_REPLACED.split(text), key=len)
 
 
 def last_line(text: str) -> str:

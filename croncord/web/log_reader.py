@@ -11,6 +11,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import NotFound, Unreachable
 from croncord.operations import Json
 from croncord.operations.runs import RunView
+from croncord.protocol.log_frames import LogText
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.service import Caller, Services
 
@@ -68,12 +69,17 @@ class Output:
 
     @property
     def truncated_bytes(self) -> int:
-        """Number of bytes dropped because of the job's log size limit."""
+        """Number of bytes that are missing in the gaps."""
         return self.run.log.truncated_bytes
+
+    @property
+    def is_sized(self) -> bool:
+        """Whether the run's record has the size of the text, which includes the gaps' markers."""
+        return self.stream is None and self.is_complete and not self.truncated_bytes
 
     async def size(self) -> int:
         """Return the current size of the selected stream in bytes."""
-        if self.stream is None and self.is_complete:
+        if self.is_sized:
             return self.run.log.bytes
         total = 0
         async with aclosing(self.chunks()) as chunks:
@@ -93,25 +99,35 @@ class Output:
     async def chunks(
         self, offset: int = 0, *, follow: bool = False, system: bool = False
     ) -> AsyncGenerator[LogChunk, None]:
-        """Yield the logs, with `follow` until the run ends.
+        """Yield the output and the markers of its gaps, with `follow` until the run ends.
 
-        `system` includes the notes about truncated logs. Raises NotFound if logs should exist but
-        no node has all of them, Invalid for a bad offset, Unreachable, StoreError.
+        `system` adds the node's messages and the current previews. Raises NotFound if logs should
+        exist but no node has all of them, Invalid for a bad offset, Unreachable, StoreError.
         """
+        text = LogText()
+        async with aclosing(self._all_chunks(offset, follow=follow)) as chunks:
+            async for chunk in chunks:
+                if chunk.is_text:
+                    data = text.add(chunk.data, is_marker=chunk.is_gap)
+                    yield msgspec.structs.replace(chunk, data=data)
+                elif system:
+                    yield chunk
+
+    async def _all_chunks(self, offset: int, *, follow: bool) -> AsyncGenerator[LogChunk, None]:
         if follow and self.is_open:
-            async with aclosing(self._followed(offset, system=system)) as chunks:
+            async with aclosing(self._followed(offset)) as chunks:
                 async for chunk in chunks:
                     offset = chunk.next_offset
                     yield chunk
         try:
-            async with aclosing(self._stored(offset, system=system)) as chunks:
+            async with aclosing(_without_superseded(self._stored(offset))) as chunks:
                 async for chunk in chunks:
                     yield chunk
         except NotFound:
             if not self.is_open and self.run.log.bytes:
                 raise
 
-    async def _followed(self, offset: int, *, system: bool) -> AsyncGenerator[LogChunk, None]:
+    async def _followed(self, offset: int) -> AsyncGenerator[LogChunk, None]:
         changed = asyncio.Event()
 
         def note(event: Json) -> None:
@@ -125,7 +141,7 @@ class Output:
                 wait_seconds = POLL_SECONDS
                 if self.run.state == "running":
                     try:
-                        stored = self._stored(offset, system=system, follow=True)
+                        stored = self._stored(offset, follow=True)
                         async with aclosing(stored) as chunks:
                             async for chunk in chunks:
                                 offset = chunk.next_offset
@@ -149,9 +165,7 @@ class Output:
             self._caller, self.key.run_id, attempt=self.key.attempt, stale=True
         )
 
-    async def _stored(
-        self, offset: int, *, system: bool, follow: bool = False
-    ) -> AsyncGenerator[LogChunk, None]:
+    async def _stored(self, offset: int, *, follow: bool = False) -> AsyncGenerator[LogChunk, None]:
         source = self._services.logs.read(
             self.key,
             holders=self._holders,
@@ -162,10 +176,27 @@ class Output:
         )
         try:
             async for chunk in source:
-                if system or chunk.stream != "system":
-                    yield chunk
+                yield chunk
         finally:
             await _close(source)
+
+
+async def _without_superseded(
+    chunks: AsyncGenerator[LogChunk, None],
+) -> AsyncGenerator[LogChunk, None]:
+    """Omit the previews that output follows."""
+    undecided: list[LogChunk] = []
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            if chunk.is_preview or (undecided and chunk.stream == "system"):
+                undecided.append(chunk)
+                continue
+            for kept in (it for it in undecided if not it.is_preview):
+                yield kept
+            undecided = []
+            yield chunk
+    for chunk in undecided:
+        yield chunk
 
 
 async def _close(source: AsyncIterator[LogChunk]) -> None:
@@ -178,7 +209,7 @@ async def without_first_lines(
 ) -> AsyncGenerator[LogChunk, None]:
     async with aclosing(chunks):
         async for chunk in chunks:
-            if lines > 0 and chunk.stream == "system":
+            if lines > 0 and not chunk.is_text:
                 continue
             data = chunk.data
             while lines > 0 and data:

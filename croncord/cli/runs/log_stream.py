@@ -29,10 +29,11 @@ _PAUSE_SECONDS = 0.25
 
 @dataclass(frozen=True)
 class Piece:
-    """Bytes of one log stream, or a system message about omitted bytes."""
+    """A part of a log."""
 
-    stream: str
     data: bytes
+    is_message: bool
+    """Whether it is a message of the node, and neither output nor the marker of a gap."""
 
 
 @dataclass
@@ -92,9 +93,10 @@ async def _events(
 
 def _piece(event: Event) -> Piece:
     payload: dict[str, Any] = msgspec.json.decode(event.data)
+    is_message = payload["stream"] == "system" and not payload.get("gap")
     if "base64" in payload:
-        return Piece(payload["stream"], base64.b64decode(payload["base64"]))
-    return Piece(payload["stream"], payload["text"].encode())
+        return Piece(base64.b64decode(payload["base64"]), is_message)
+    return Piece(payload["text"].encode(), is_message)
 
 
 class _RetryWindow:

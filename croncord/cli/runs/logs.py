@@ -55,15 +55,7 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
     if failure := run.storage_failure(attempt):
         note(f"note: the logs are incomplete: {fmt.cell(failure)}")
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
-    position = Position()
-    if args.tail is not None:
-        # Nodes before 0.5 send whole chunks, so the excess is trimmed here.
-        tail = read_output(client, replace(query, tail=args.tail, follow=False), position)
-        for piece in last_lines([piece async for piece in tail], args.tail):
-            _show(piece)
-        if not args.follow:
-            return
-    await _copy(client, query, position)
+    await _copy(client, replace(query, tail=args.tail))
     if args.follow and args.attempt is None:
         await _follow_retries(client, query, attempt)
 
@@ -71,7 +63,7 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
 async def follow_run(client: Transport, run_id: str, attempt: int) -> None:
     """Stream a run's logs from that attempt on."""
     query = LogQuery(run=run_id, attempt=attempt, follow=True)
-    await _copy(client, query, Position())
+    await _copy(client, query)
     await _follow_retries(client, query, attempt)
 
 
@@ -80,10 +72,11 @@ async def _follow_retries(client: Transport, query: LogQuery, attempt: int) -> N
     while following := await wait_for_attempt_after(client, query.run, attempt):
         attempt = following
         note(f"attempt {attempt}:")
-        await _copy(client, replace(query, attempt=attempt), Position())
+        await _copy(client, replace(query, attempt=attempt))
 
 
-async def _copy(client: Transport, query: LogQuery, position: Position) -> None:
+async def _copy(client: Transport, query: LogQuery) -> None:
+    position = Position()
     async with aclosing(read_output(client, query, position)) as pieces:
         async for piece in pieces:
             _show(piece)
@@ -91,34 +84,8 @@ async def _copy(client: Transport, query: LogQuery, position: Position) -> None:
         note("note: the end of the logs is missing")
 
 
-def last_lines(pieces: list[Piece], lines: int) -> list[Piece]:
-    """Return the last `lines` lines of a log. An unterminated last line counts.
-
-    System messages between those lines are kept.
-    """
-    if lines == 0:
-        return []
-    kept: list[Piece] = []
-    wanted, at_end = lines, True
-    for piece in reversed(pieces):
-        data = piece.data
-        if piece.stream != "system" and data:
-            # A final newline does not start another line.
-            searched = len(data) - 1 if at_end and data.endswith(b"\n") else len(data)
-            at_end = False
-            breaks = data.count(b"\n", 0, searched)
-            if breaks >= wanted:
-                for _ in range(wanted):
-                    searched = data.rindex(b"\n", 0, searched)
-                kept.append(Piece(piece.stream, data[searched + 1 :]))
-                break
-            wanted -= breaks
-        kept.append(piece)
-    return kept[::-1]
-
-
 def _show(piece: Piece) -> None:
-    if piece.stream == "system":
+    if piece.is_message:
         note(f"note: {fmt.printable(piece.data.decode(errors='replace').strip())}")
     else:
         print_bytes(piece.data)

@@ -59,8 +59,7 @@ async def _read_end(output: Output, size: int) -> tuple[bytes, int]:
     """Return the last `size` bytes and their offset."""
     data, end = b"", 0
     # The size of a complete log is known, so only its end is read. A line has at least one byte.
-    is_sized = output.is_complete and output.stream is None and not output.truncated_bytes
-    position = await output.tail_offset(size) if is_sized else 0
+    position = await output.tail_offset(size) if output.is_sized else 0
     async with aclosing(output.chunks(position)) as chunks:
         async for chunk in chunks:
             data = (data + chunk.data)[-size:]

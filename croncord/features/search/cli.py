@@ -85,6 +85,7 @@ def _totals(pages: list[Found]) -> Json:
     return {
         "runs_searched": sum(it.runs_searched for it in pages),
         "runs_not_searched": sum(it.runs_not_searched for it in pages),
+        "runs_partly_searched": sum(it.runs_partly_searched for it in pages),
         "nodes_not_answering": sorted({name for it in pages for name in it.nodes_not_answering}),
     }
 
@@ -102,6 +103,10 @@ def _print_notes(page: Found) -> None:
     if page.nodes_not_answering:
         note(
             f"note: these nodes did not respond to the search: {', '.join(page.nodes_not_answering)}"
+        )
+    if page.runs_partly_searched:
+        note(
+            f"note: the search covers only the stored part of {fmt.plural(page.runs_partly_searched, 'cut log')}"
         )
     if page.runs_not_searched:
         note(

@@ -52,13 +52,15 @@ class Found(View, frozen=True, kw_only=True):
     """Log search results, newest run first.
 
     `runs_not_searched` counts the logs that were skipped because all copies are unreachable or
-    damaged.
+    damaged. `runs_partly_searched` counts the searched logs that have a gap, or whose end is held
+    back until their run finishes.
     """
 
     items: list[Hit]
     next_cursor: str | None
     runs_searched: int
     runs_not_searched: int
+    runs_partly_searched: int = 0
     nodes_not_answering: list[str]
     retention: RetentionNotice | None = None
     """Set on the last page if the search reaches past the retained history."""

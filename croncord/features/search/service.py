@@ -42,6 +42,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     next_cursor: str | None
     runs_searched: int
     runs_not_searched: int
+    runs_partly_searched: int
     nodes_not_answering: list[str]
     retention: RetentionNotice | None = None
 
@@ -176,6 +177,7 @@ class _Search:
         self._unreachable: set[str] = {node.name for node in state.nodes.values() if not node.up}
         self._searched = 0
         self._unsearched = 0
+        self._partly_searched = 0
         self.end: _Cursor | None = None
 
     @property
@@ -187,6 +189,7 @@ class _Search:
             next_cursor=None if self.end is None else str(self.end),
             runs_searched=self._searched,
             runs_not_searched=self._unsearched,
+            runs_partly_searched=self._partly_searched,
             nodes_not_answering=sorted(self._unreachable),
         )
 
@@ -246,18 +249,22 @@ class _Search:
             for (name, keys), answer in zip(groups.items(), answers, strict=True):
                 if answer is None:
                     self._unreachable.add(name)
-                elif answer.problem:
-                    raise Invalid([FieldError("q", answer.problem)])
-                done = 0 if answer is None else answer.searched
-                hits += () if answer is None else answer.hits
-                absent = keys if answer is None else answer.absent
-                self._searched += 0 if answer is None else done - len(absent)
+                    absent, remaining = keys, []
+                else:
+                    hits += answer.hits
+                    absent, remaining = [*answer.absent], self._count(answer, keys)
                 for key in absent:
                     found[key].holders.remove(name)
-                    pending.append(found[key])
-                if answer is not None and len(answer.hits) < self._remaining:
-                    pending += [found[key] for key in keys[done:]]
+                pending += [found[key] for key in (*absent, *remaining)]
         return hits
+
+    def _count(self, answer: SearchAnswer, keys: list[LogKey]) -> list[LogKey]:
+        """Add an answer to the summary; return the logs for the next request. Raises Invalid."""
+        if answer.problem:
+            raise Invalid([FieldError("q", answer.problem)])
+        self._searched += answer.searched - len(answer.absent)
+        self._partly_searched += answer.incomplete
+        return keys[answer.searched :] if len(answer.hits) < self._remaining else []
 
     def _is_unwritten(self, absent: _SearchTarget) -> bool:
         """Whether no output may have arrived yet. A run is claimed before its script starts."""

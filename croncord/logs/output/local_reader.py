@@ -132,6 +132,14 @@ class HeldLogs:
         """Return the in-memory state of a log that is being written on this node."""
         return self._live.get(pack(key))
 
+    def is_current(self, key: LogKey) -> bool:
+        """Check whether the copy is closed or receiving live data."""
+        live = self.live(key)
+        if live is not None:
+            return not (live.resting or live.behind)
+        row = self.row(key)
+        return row is not None and row.closed
+
     def is_written(self, key: LogKey) -> bool:
         """Check whether a process on this node is writing the log."""
         live = self._live.get(pack(key))

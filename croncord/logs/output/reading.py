@@ -110,7 +110,7 @@ class ChunkDecoder:
     """Incremental decoder from framed bytes to chunks. Frames may be split across inputs."""
 
     def __init__(self, offset: int, stream: Stream | None) -> None:
-        """Start at `offset`. If `stream` is given, other streams are omitted."""
+        """Start at `offset`. If `stream` is given, other streams are omitted, but not gaps."""
         self.offset = offset
         """Offset up to which data has been decoded."""
         self._stream = stream
@@ -137,11 +137,15 @@ class ChunkDecoder:
     def _finish(self, group: list[Frame], chunks: list[LogChunk]) -> None:
         start = self.offset
         self.offset += sum(frame.size for frame in group)
-        name = _STREAMS.get(group[0].stream)
-        if name is None or self._stream not in {None, name}:
+        first = group[0]
+        name = _STREAMS.get(first.stream)
+        if name is None or not (first.is_gap or self._stream in {None, name}):
             return
         data = b"".join([shown(frame) for frame in group])
-        chunks.append(LogChunk(name, data, start, self.offset, group[0].milliseconds))
+        chunk = LogChunk(
+            name, data, start, self.offset, first.milliseconds, first.is_gap, first.is_preview
+        )
+        chunks.append(chunk)
 
     def drop_partial(self) -> None:
         """Discard an incomplete frame after its source failed."""
@@ -149,7 +153,7 @@ class ChunkDecoder:
 
 
 def _alike(one: Frame, other: Frame) -> bool:
-    return one.stream == other.stream and one.milliseconds == other.milliseconds
+    return one.is_output and one.stream == other.stream and one.milliseconds == other.milliseconds
 
 
 async def framed_prefix_sha256(local: LocalLogs, key: LogKey, size: int) -> str:

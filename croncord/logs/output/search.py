@@ -22,7 +22,7 @@ from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.logs.output import regex_worker
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
-from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
+from croncord.protocol.log_frames import STDERR, STDOUT, LogText, decode_frames, shown
 from croncord.protocol.ports import LogKey, LogSearchRequest, SearchAnswer, SearchHit
 from croncord.text.ansi import is_redrawn, plain_text
 from croncord.text.cuts import cut_before
@@ -62,7 +62,7 @@ class LocalSearch:
         """Search logs in the given order; see `SearchAnswer`."""
         hits: list[SearchHit] = []
         absent: list[LogKey] = []
-        searched = 0
+        searched = incomplete = 0
         problem = ""
         async with self._semaphore, AsyncExitStack() as stack:
             matcher = await self._matcher(order, stack)
@@ -73,14 +73,14 @@ class LocalSearch:
                 await checkpoint()
                 after = order.after if not searched else -1
                 try:
-                    await self._search_one(key, order, after, matcher, hits)
+                    incomplete += await self._search_one(key, order, after, matcher, hits)
                 except (NotFound, StoreError, Unreachable):
                     absent.append(key)
                 except _TooSlowError:
                     problem = "the regular expression timed out; use a simpler one"
                     break
                 searched += 1
-        return SearchAnswer(tuple(hits), tuple(absent), searched, problem)
+        return SearchAnswer(tuple(hits), tuple(absent), searched, problem, incomplete)
 
     async def _matcher(self, order: LogSearchRequest, stack: AsyncExitStack) -> Matcher:
         if order.regex and not order.lowercase:
@@ -103,17 +103,19 @@ class LocalSearch:
         after: int,
         matcher: Matcher,
         hits: list[SearchHit],
-    ) -> None:
-        """Add one log's hits. Raises NotFound or StoreError if there is no intact copy."""
-        if self._local.status(key) is None:
-            raise NotFound("the log is not on this node")
+    ) -> bool:
+        """Add one log's hits, and return whether a part of its output is missing.
+
+        Raises NotFound or StoreError if there is no intact copy.
+        """
+        if self._local.status(key) is None or not self._local.is_current(key):
+            raise NotFound("this node has at most the beginning of the log")
         before = len(hits)
         text, lines = b"", _Lines(key, after, hits)
-        streams = _STREAMS[order.stream]
+        reader = _TextReader(order.stream)
         try:
             async for data in local_frames(self._local, key, offset=0, follow=False):
-                frames, _ = decode_frames(data)
-                text += b"".join([frame.payload for frame in frames if frame.stream in streams])
+                text += reader.read(data)
                 end = text.rfind(b"\n") + 1
                 if not end and len(text) >= LINE_BYTES_MAX:
                     overwritten = text.rfind(b"\r", 0, len(text) - DRAWN_BYTES)
@@ -135,6 +137,31 @@ class LocalSearch:
             del hits[before:]
             raise
         del hits[order.limit :]
+        return reader.has_gap or reader.is_held_back
+
+
+class _TextReader:
+    """Turns frames into the text that the API serves, so that offsets and line numbers agree."""
+
+    def __init__(self, stream: str) -> None:
+        self._streams = _STREAMS[stream]
+        self._text = LogText()
+        self.has_gap = False
+        self.is_held_back = False
+
+    def read(self, data: bytes) -> bytes:
+        pieces = []
+        for frame in decode_frames(data)[0]:
+            if frame.is_gap:
+                self.has_gap = True
+                pieces.append(self._text.add(shown(frame), is_marker=True))
+            elif frame.is_preview:
+                self.is_held_back = True
+            elif frame.is_output:
+                self.is_held_back = False
+            if frame.stream in self._streams:
+                pieces.append(self._text.add(frame.payload, is_marker=False))
+        return b"".join(pieces)
 
 
 class _Lines:

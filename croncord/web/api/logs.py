@@ -133,6 +133,8 @@ async def _output_events(
 def _chunk(chunk: LogChunk) -> dict[str, str | int]:
     """Convert a chunk to event data: text, or Base64 if the chunk is not valid UTF-8."""
     event: dict[str, str | int] = {"stream": chunk.stream, "ms": chunk.milliseconds}
+    if chunk.is_gap:
+        event["gap"] = True
     try:
         return event | {"text": chunk.data.decode()}
     except UnicodeDecodeError:

@@ -4,6 +4,7 @@ import { releaseSlot, takeSlot } from "./events.js";
 import { startLineLinks } from "./log-lines.js";
 
 const LINES_MAX = 20000;
+const CHARACTERS_MAX = 4_000_000;
 const CHUNK_LINES = 100;
 const NEAR_END_PX = 40;
 const STATUS_MS = 10000;
@@ -20,17 +21,19 @@ export function startLogView() {
   const follow = box.querySelector("[data-log-follow]");
   const [chunks, queue] = [[], []];
   let [source, opening, cursor, lines, statusAt, top] = [null, false, box.dataset.place, 0, 0, 0];
+  let characters = 0;
   let [percent, heardAt, knownEnd] = [null, Date.now(), cursor];
 
   // Append and scroll in one step, so a position above `top` means that the user scrolled.
   const show = () => {
     queue.splice(0).forEach(append);
     let y = follow?.checked ? view.scrollHeight : view.scrollTop;
-    while (lines > LINES_MAX && chunks.length > 1) {
-      const { pre, count } = chunks.shift();
+    while ((lines > LINES_MAX || characters > CHARACTERS_MAX) && chunks.length > 1) {
+      const { pre, count, size } = chunks.shift();
       if (!follow?.checked) y -= pre.offsetHeight; // WebKit would shift the view
       pre.remove();
       lines -= count;
+      characters -= size;
     }
     if (view.scrollTop !== y) view.scrollTop = y;
     top = view.scrollTop;
@@ -65,13 +68,15 @@ export function startLogView() {
           chunk.pre.classList.add("full"); // skips layout while off screen
           chunk.pre.style.containIntrinsicHeight = `auto ${chunk.count * 1.55}em`;
         }
-        chunk = { pre: document.createElement("pre"), count: 0 };
+        chunk = { pre: document.createElement("pre"), count: 0, size: 0 };
         chunks.push(chunk);
         last.before(chunk.pre);
       }
       chunk.pre.insertAdjacentHTML("beforeend", html);
       chunk.count += count;
+      chunk.size += html.length;
       lines += count;
+      characters += html.length;
     }
     if (last.innerHTML !== unfinished) last.innerHTML = unfinished;
     if (Date.now() - statusAt > STATUS_MS) setStatus(`Running, ${lines.toLocaleString("en")} new lines`);

@@ -65,9 +65,11 @@ def test_a_time_that_does_not_fit_becomes_the_nearest_that_does(given_ms, kept):
         (decode_frames(encode_gap(12345, 7))[0][0], 12345),
         (Frame(SYSTEM, 0, 0, b"12345"), 0),
         (Frame(STDOUT, GAP, 0, b"12345"), 0),
-        (Frame(SYSTEM, GAP, 0, b"-3"), 0),
-        (Frame(SYSTEM, GAP, 0, b"9" * 5000), 0),
+        (Frame(SYSTEM, GAP, 0, b"-3"), 1),
+        (Frame(SYSTEM, GAP, 0, b"9" * 5000), 1),
+        (decode_frames(encode_gap(12345, 7, "disk 2 is full"))[0][0], 12345),
+        (decode_frames(encode_gap(None, 7, "disk 2 is full"))[0][0], 1),
     ],
 )
-def test_only_a_well_formed_gap_says_that_bytes_are_missing(frame, missing):
+def test_a_gap_has_its_size_or_counts_as_one_byte(frame, missing):
     assert gap_bytes(frame) == missing

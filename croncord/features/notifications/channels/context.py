@@ -24,6 +24,7 @@ from croncord.errors import CronCordError, ScheduleError
 from croncord.features.discovery.host.masking import masked
 from croncord.features.imports.crontab.origin import imported_from
 from croncord.net.addresses import is_wildcard
+from croncord.protocol.log_frames import LogText
 from croncord.protocol.ports import LogKey, RunHistory, RunLogs
 from croncord.schedule.zones import zone_info
 from croncord.service.problems.masking import JobMask
@@ -142,9 +143,10 @@ async def _log_end(
         return ""
     key, holders = LogKey(run.id, result.attempt), run.replicas
     offset = await logs.tail_offset(key, lines_max + 1, holders=holders)
-    end = bytearray()
+    end, text = bytearray(), LogText()
     async for chunk in logs.read(key, holders=holders, offset=offset, expected_bytes=run.log.bytes):
-        end += chunk.data
+        if not chunk.is_preview:
+            end += text.add(chunk.data, is_marker=chunk.is_gap)
         del end[: -2 * bytes_max]
     read = end.removesuffix(b"\n")
     kept = b"\n".join(read[-bytes_max:].split(b"\n")[-lines_max:])

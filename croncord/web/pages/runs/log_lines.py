@@ -5,14 +5,19 @@ Chunks of both streams are interleaved and can end anywhere. A position (`place`
 of stderr, which were already emitted. Counting per stream from the start of a chunk works even if
 the store groups the bytes differently on the next read. A suffix `-n12` means that 12 lines precede
 the position, so that line numbers continue. An unterminated line is read again from its start. A
-suffix `-s9000` means that it was already shown up to offset 9000.
+suffix `-s9000` means that it was already shown up to offset 9000. A suffix `-co` means that
+stdout is within a line that was split.
+
+Lines have the numbers that they have in the downloaded log. So the further rows of a long line and
+the node's messages have none.
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
-from croncord.protocol.log_frames import GAP_MARKER_END
+from msgspec.structs import replace
+
 from croncord.protocol.ports import LogChunk
 from croncord.text.ansi import condensed, is_redrawn, line_html, plain_text
 from croncord.text.cuts import cut_before, first_character, without_open_end
@@ -21,7 +26,9 @@ LINE_BYTES_MAX: Final = 8192
 """Longer lines are split, so that binary logs cannot freeze the page. Overwritten text does not
 count."""
 
-_PLACE = re.compile(r"(\d{1,18})((?:-[oey]\d{1,18})*)(?:-n(\d{1,12}))?(?:-s(\d{1,18}))?")
+_PLACE = re.compile(
+    r"(\d{1,18})((?:-[oey]\d{1,18})*)(?:-n(\d{1,12}))?(?:-s(\d{1,18}))?(?:-c([oey]{1,3}))?"
+)
 _LETTERS: Final = {"o": "stdout", "e": "stderr", "y": "system"}
 _CLASSES: Final = {"stderr": "e", "system": "y"}
 _PERCENT = r"(\d{1,3})(?:\.\d+)?"
@@ -29,10 +36,10 @@ _PROGRESS = re.compile(rf"::progress\s+{_PERCENT}\s*%?|\s*{_PERCENT}\s?%\s*", re
 
 
 class Line(NamedTuple):
-    """One log line, converted to HTML only when it is shown."""
+    """One row of the log, converted to HTML only when it is shown."""
 
     number: int
-    """1-based, or 0 if the preceding lines were not counted."""
+    """Of the line that it belongs to. 1-based, or 0 if the preceding lines were not counted."""
     stream: str
     data: bytes
     """What a terminal needs to draw the line; overwritten text may be missing."""
@@ -40,6 +47,9 @@ class Line(NamedTuple):
     """Time since the start, such as `1:02.5`. Empty if equal to that of the previous line."""
     end: int = 0
     """Number of bytes of the stream that the reader has read up to the end of the line."""
+    row: int = 0
+    """1-based position among the rows that the reader has passed."""
+    shows_number: bool = True
 
     def html(self, *, is_hit: bool = False) -> str:
         """Return the line as HTML with a linked line number, highlighted if `is_hit`."""
@@ -76,6 +86,10 @@ class OutputLines:
         """Number of lines emitted since the start of the logs, or None if unknown."""
         if match and match[3]:
             self.count = int(match[3])
+        self.rows = 0
+        """Number of rows emitted by this reader."""
+        self._split_streams = {_LETTERS[it] for it in match[5] or ""} if match else set()
+        self._preview = b""
         self._shown_offset = int(match[4]) if match and match[4] else 0
         emitted = re.findall(r"([oey])(\d+)", match[2]) if match else []
         self._emitted = dict.fromkeys(_LETTERS.values(), 0)
@@ -108,10 +122,12 @@ class OutputLines:
         for letter, name in _LETTERS.items():
             if emitted := self._emitted[name] - start.fed[name]:
                 place += f"-{letter}{emitted}"
-        if self.count:
+        if self.count is not None:
             place += f"-n{self.count}"
         if (shown := max(self._shown_offset, self._next.offset)) > start.offset:
             place += f"-s{shown}"
+        if split := "".join(it for it, name in _LETTERS.items() if name in self._split_streams):
+            place += f"-c{split}"
         return place
 
     @property
@@ -122,6 +138,14 @@ class OutputLines:
     def feed(self, chunk: LogChunk) -> None:
         """Add a chunk. `take` must have consumed the previous one."""
         name = chunk.stream
+        if chunk.is_preview:
+            self._preview = chunk.data
+            self._chunk, self._next = None, self._next._replace(offset=chunk.next_offset)
+            return
+        if chunk.is_gap:  # `_end_at_gap` ends the open lines instead
+            chunk = replace(chunk, data=chunk.data.lstrip(b"\n"))
+        elif name != "system":
+            self._preview = b""
         emitted = self._emitted[name] - self._next.fed[name]
         self._chunk, self._used = chunk, max(0, min(emitted, len(chunk.data)))
         if name in self._cut_streams:
@@ -129,8 +153,7 @@ class OutputLines:
             self._used = max(self._used, first_character(chunk.data))
             if name not in self._rest:
                 self._emitted[name] = max(self._emitted[name], self._next.fed[name] + self._used)
-        if name == "system" and GAP_MARKER_END in chunk.data:
-            self._rest = {stream: without_open_end(rest) for stream, rest in self._rest.items()}
+        if chunk.is_gap:
             self._cut_streams = {"stdout", "stderr"}
 
     def take(self, limit: int) -> list[Line]:
@@ -138,13 +161,44 @@ class OutputLines:
         chunk = self._chunk
         lines: list[Line] = []
         while chunk is not None and len(lines) < limit:
-            line = self._line(chunk)
+            line = self._end_at_gap(chunk) or self._line(chunk)
             if line is None:
                 fed = self._next.fed | {chunk.stream: self._position(chunk)}
                 self._chunk, self._next = None, _ChunkStart(chunk.next_offset, fed)
                 break
             lines.append(line)
         return lines
+
+    def skip(self, may_skip: Callable[[bytes], bool]) -> None:
+        """Count the chunk's next complete lines without emitting them, if `may_skip` agrees."""
+        chunk = self._chunk
+        if chunk is None or chunk.stream == "system":
+            return
+        if chunk.stream in self._rest or chunk.stream in self._split_streams:
+            return
+        data = chunk.data[self._used : chunk.data.rfind(b"\n") + 1]
+        if not data or not may_skip(data):
+            return
+        *lines, _ = data.split(b"\n")
+        if max(map(len, lines)) >= LINE_BYTES_MAX:  # it may have several rows
+            return
+        self._used += len(data)
+        self._emitted[chunk.stream] = self._position(chunk)
+        self.rows += len(lines)
+        if self.count is not None:
+            self.count += len(lines)
+
+    def _end_at_gap(self, chunk: LogChunk) -> Line | None:
+        """Return a line that a gap has cut off, so that it is not joined to a later one."""
+        if not chunk.is_gap:
+            return None
+        if not self._rest_starts:
+            self._split_streams.clear()
+            return None
+        name = next(iter(self._rest_starts))
+        del self._rest_starts[name]
+        data = without_open_end(self._rest.pop(name))
+        return self._emit(chunk, name, data, self._next.fed[name])
 
     def _line(self, chunk: LogChunk) -> Line | None:
         """Return the next line of the chunk, or None if no more lines end in it."""
@@ -157,7 +211,7 @@ class OutputLines:
             if end >= 0:
                 self._used = end + 1
                 self._rest_starts.pop(name, None)
-                return self._emit(chunk, line + data[start:end], self._position(chunk))
+                return self._emit(chunk, name, line + data[start:end], self._position(chunk))
             self._used = min(stop, len(data))
             line += data[start:stop]
             if len(line) < LINE_BYTES_MAX:
@@ -173,7 +227,9 @@ class OutputLines:
         if len(rest) <= self._used:  # otherwise the rest starts in an earlier chunk
             self._rest_starts.pop(chunk.stream, None)
         self._hold(chunk.stream, rest)
-        return self._emit(chunk, line, self._position(chunk) - len(rest))
+        row = self._emit(chunk, chunk.stream, line, self._position(chunk) - len(rest))
+        self._split_streams.add(chunk.stream)
+        return row
 
     def _hold(self, stream: str, rest: bytes) -> None:
         if rest:
@@ -183,20 +239,32 @@ class OutputLines:
     def _position(self, chunk: LogChunk) -> int:
         return self._next.fed[chunk.stream] + self._used
 
-    def _emit(self, chunk: LogChunk, data: bytes, end: int) -> Line:
-        name = chunk.stream
+    def _emit(self, chunk: LogChunk, name: str, data: bytes, end: int) -> Line:
         self._emitted[name] = end
+        self.rows += 1
+        is_message = name == "system" and not (chunk.is_gap and end > self._next.fed[name])
+        begins_line = not (is_message or name in self._split_streams)
+        self._split_streams.discard(name)
         if self.count is None:
-            return Line(0, name, data, "", end)
-        is_new = name != "system" and chunk.milliseconds != self._emitted_at
-        self._emitted_at = chunk.milliseconds
+            return Line(0, name, data, "", end, self.rows)
+        if not begins_line:
+            return Line(max(1, self.count), name, data, "", end, self.rows, shows_number=False)
+        after = ""
+        if chunk.stream != "system" and chunk.milliseconds != self._emitted_at:
+            self._emitted_at = chunk.milliseconds
+            after = run_clock(chunk.milliseconds)
         self.count += 1
-        return Line(self.count, name, data, run_clock(chunk.milliseconds) if is_new else "", end)
+        return Line(self.count, name, data, after, end, self.rows)
 
     def unfinished(self) -> list[Line]:
-        """Return the unterminated lines as they are now, in the order in which they began."""
+        """Return the unterminated lines in the order in which they began, and the current preview."""
         names = [name for name in self._rest_starts if name in self._rest]
-        return [Line(0, name, without_open_end(self._rest[name])) for name in names]
+        lines = [Line(0, name, without_open_end(self._rest[name])) for name in names]
+        if self._preview:
+            lines += [
+                Line(0, "system", it) for it in self._preview.removesuffix(b"\n").split(b"\n")
+            ]
+        return lines
 
 
 def run_clock(milliseconds: int) -> str:
@@ -207,19 +275,21 @@ def run_clock(milliseconds: int) -> str:
     return f"{clock}:{rest // 10:02}.{rest % 10}"
 
 
-def html_of(lines: Iterable[Line], find: str, number: int = 0) -> str:
-    """Return the lines as HTML. Highlight line `number` and the lines that contain `find`."""
+def html_of(lines: Iterable[Line], find: str, row: int = 0) -> str:
+    """Return the lines as HTML. Highlight that `row` and the lines that contain `find`."""
     needle = find.casefold()
 
     def is_hit(line: Line) -> bool:
-        return 0 < number == line.number or (bool(needle) and needle in line.text.casefold())
+        return 0 < row == line.row or (bool(needle) and needle in line.text.casefold())
 
     return "".join(line.html(is_hit=is_hit(line)) for line in lines)
 
 
 def _wrapped(line: Line, *, is_hit: bool) -> str:
     html, number = line_html(line.data), line.number
-    if number:
+    if number and not line.shows_number:
+        html = f"<a></a>{html}"  # only the indentation
+    elif number:
         # Not in the tab order: keyboard users can reach a line by URL or by search.
         after = f" data-after={line.after}" if line.after else ""
         link = f"<a id=L{number} href=#L{number} tabindex=-1 aria-hidden=true{after}>{number}</a>"

@@ -5,13 +5,9 @@ import subprocess
 import sys
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from croncord.__main__ import main
 from croncord.cli.runs import log_stream
-from croncord.cli.runs.log_stream import Piece
-from croncord.cli.runs.logs import last_lines
 from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
 from croncord.domain.runs.record import Execution, LogInfo, Messages
 from croncord.errors import NoLeader
@@ -215,17 +211,6 @@ def test_the_tail_has_exactly_that_many_lines(printed, node, lines, shown):
     run = node.do(node.backend.ran("backup", b"1\n2\n3\n", b"4", b"\n5\n6\n", b"7"))
     assert printed("run", "logs", "--tail", lines, run) == shown
     assert printed("run", "logs", "--tail", lines, "-f", run) == shown
-
-
-@given(st.lists(st.binary(max_size=6).map(lambda b: b.replace(b"\x01", b"\n"))), st.integers(0, 9))
-def test_last_lines_are_those_of_the_whole(pieces, lines):
-    whole = b"".join(pieces)
-    kept = whole.split(b"\n")
-    ended = kept and kept[-1] == b""
-    wanted = kept[:-1] if ended else kept
-    expected = b"\n".join(wanted[-lines:]) + (b"\n" if ended and wanted else b"") if lines else b""
-    found = last_lines([Piece("stdout", data) for data in pieces], lines)
-    assert b"".join(piece.data for piece in found) == expected
 
 
 @pytest.mark.usefixtures("job")

@@ -9,6 +9,7 @@ import pytest
 from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import StoreError
 from croncord.features.heartbeats.service import BODY_BYTES_MAX
+from croncord.protocol.log_frames import gap_marker
 from tests.support.backend.services import Backend, fast_directory
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
@@ -228,7 +229,7 @@ async def test_the_end_of_a_large_body_is_kept(api):
     path, body = await make(api), b"x" * 3 * BODY_BYTES_MAX + b"\nlast line\n"
     assert (await api.ask("POST", f"{path}/1", role=None, data=body)).status == 204
     (row,) = await rows(api)
-    assert await log_of(api, row) == body[-BODY_BYTES_MAX:]
+    assert await log_of(api, row) == gap_marker(len(body) - BODY_BYTES_MAX) + body[-BODY_BYTES_MAX:]
     assert row["log"]["truncated_bytes"] == len(body) - BODY_BYTES_MAX
 
 
@@ -256,7 +257,7 @@ async def test_a_failing_log_store_does_not_lose_the_ping(api, monkeypatch):
         raise StoreError("the disk is full")
 
     path = await make(api)
-    monkeypatch.setattr(api.backend.logs, "open", fail)
+    monkeypatch.setattr(api.backend.logs.local, "begin", fail)
     assert (await api.ask("POST", f"{path}/1", role=None, data="no space")).status == 204
     (row,) = await rows(api)
     assert (row["state"], row["excerpt"], await log_of(api, row)) == ("failed", "no space", b"")

@@ -5,7 +5,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.protocol.log_frames import GAP_MARKER_END
 from croncord.protocol.ports import LogChunk
 from croncord.web.pages.runs import log_lines
 from croncord.web.pages.runs.log_lines import LINE_BYTES_MAX, Line, OutputLines
@@ -108,7 +107,7 @@ def test_streams_are_distinguished_and_escaped():
     assert drain(reader, LogChunk("system", b"[cut]\n", 23, 37, 0)) == [
         '<span class="y">[cut]\n</span>'
     ]
-    assert reader.place == "37-n3"
+    assert reader.place == "37-n2"
 
 
 def test_an_unfinished_line_is_shown_and_then_finished():
@@ -132,7 +131,7 @@ def read(parts, reader=None):
     reader, lines = reader or OutputLines(), []
     for frame in frames(parts):
         if frame[2] >= reader.offset:
-            reader.feed(LogChunk(*frame, 0))
+            reader.feed(chunk_of(*frame))
             lines += reader.take(10**6)
     return [line.text for line in lines]
 
@@ -198,11 +197,53 @@ def test_unfinished_line_shows_no_part_of_a_character_or_escape_sequence():
         assert reader.unfinished()[0].text in {"", "█"}
 
 
-def test_characters_that_a_gap_cuts_are_dropped():
+def chunk_of(stream, data, offset, end):
+    if stream in ("gap", "preview"):
+        return LogChunk("system", data, offset, end, 0, stream == "gap", stream == "preview")
+    return LogChunk(stream, data, offset, end, 0)
+
+
+def test_a_gap_ends_the_open_lines_and_drops_the_characters_that_it_cuts():
     block = "█".encode()
-    gap = ("system", b"[9" + GAP_MARKER_END)
-    parts = [("stdout", b"a" + block[:1]), gap, ("stdout", block[2:] + b"b\n")]
-    assert read(parts)[1:] == ["ab"]
+    parts = [("stdout", b"a" + block[:1]), ("stderr", b"e"), ("gap", b"\n[9]\n")]
+    parts += [("stdout", block[2:] + b"b\n"), ("stderr", b"f\n")]
+    assert read(parts) == ["a", "e", "[9]", "b", "f"]
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_rows_and_numbers_do_not_depend_on_resuming_or_skipping(seed, monkeypatch):
+    monkeypatch.setattr(log_lines, "LINE_BYTES_MAX", 8)
+    rng, parts = random.Random(seed), []
+    for kind in rng.choices(
+        ["stdout", "stderr", "gap", "preview", "system"], [8, 3, 1, 1, 1], k=40
+    ):
+        printed = "".join(rng.choices("abc\n", k=rng.randrange(1, 20))).encode()
+        parts.append((kind, printed if kind.startswith("std") else b"[x]\n"))
+    laid = [chunk_of(*it) for it in frames(parts)]
+
+    def rows(reader, *, skips=False):
+        for chunk in (it for it in laid if it.offset >= start):
+            reader.feed(chunk)
+            if skips:
+                reader.skip(lambda _: True)
+            while taken := reader.take(1):
+                yield taken[0]
+
+    def shown(line):
+        return line.number, line.shows_number, line.stream, line.data
+
+    start, whole, skipping = 0, OutputLines(), OutputLines()
+    expected = list(rows(whole))
+    assert {(*shown(it), it.row) for it in rows(skipping, skips=True)} <= {
+        (*shown(it), it.row) for it in expected
+    }
+    assert (skipping.place, skipping.rows) == (whole.place, whole.rows)
+    place = "0"
+    for line in expected:
+        reader = OutputLines(place)
+        start = reader.offset
+        assert shown(next(rows(reader))) == shown(line)
+        place = reader.place
 
 
 @pytest.mark.full
