@@ -75,11 +75,12 @@ def test_the_cut_middle_is_glimpsed_live_and_looks_the_same_later_on_every_node(
     after = [joined(events(open_events(node, run_id))) for node in fleet.nodes]
     assert after[0] == after[1] == after[2]
     for node in fleet.nodes:
-        assert joined(live[node.name].result()) == after[0]
+        followed = live[node.name].result()
+        assert joined([it for it in followed if "held back" not in it[1]]) == after[0]
     kept = "".join(text for stream, text in after[0] if stream == "stdout")
     assert kept.startswith("begin\n")
     assert kept.endswith("last line\nend\n")
-    assert len(kept) == run["log"]["bytes"] == 20_000
+    assert len(kept) == run["log"]["bytes"] <= 20_000
     left_out = f"[{run['log']['truncated_bytes']} bytes of output are left out here]"
     assert [text for _, text in after[0]].count(left_out + "\n") == 1
 

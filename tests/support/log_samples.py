@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
-from croncord.protocol.log_frames import END, STDERR, STDOUT, encode_frame
+from croncord.protocol.log_frames import END, STDERR, STDOUT, LogText, encode_frame, shown
 from croncord.protocol.ports import LogKey
 
 NOMINAL = datetime(2026, 5, 1, 3, tzinfo=UTC)
@@ -58,6 +58,13 @@ async def framed(store, key, offset=0):
 async def text(store, key, **options):
     """What a reader sees."""
     return b"".join([chunk.data async for chunk in store.read(key, **options)])
+
+
+def text_of(frames):
+    """Return the output and the markers of its gaps, as readers show them."""
+    text = LogText()
+    kept = (it for it in frames if it.is_output or it.is_gap)
+    return b"".join(text.add(shown(it), is_marker=it.is_gap) for it in kept)
 
 
 def sizes(total, step):

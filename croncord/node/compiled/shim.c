@@ -36,6 +36,10 @@ enum { STDOUT = 1, STDERR = 2, END = 9 };
 static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0;
 static const double FIRST_SAMPLE_SECONDS = 0.25, SAMPLE_INTERVAL_MAX = 10.0;
 
+#define NO_PYTHON "the node could not start Python, which stores long logs"
+static const char GAP_FIELDS[] = ", \"log_gap\": \"" NO_PYTHON "\", "
+                                 "\"unwritten_marker\": \"[output is missing here: " NO_PYTHON "]\\n\"";
+
 struct listener {
     int socket;
     bool is_notified, is_owed; /* see `shim/control_socket.py` */
@@ -47,7 +51,7 @@ static struct {
     struct listener listeners[LISTENERS];
     int listener_count;
     pid_t main;
-    int status;
+    int status, open_lines; /* the latter has the bits of the streams that are in the middle of a line */
     bool has_ended, has_children;
     double started, ended, capture_started, sample_at;
     long long started_ms, bytes_left, spool_size, missing, max_rss_bytes, peak_bytes;
@@ -78,13 +82,14 @@ static void hand_over(void) {
              "{\"daemon\": %d, \"wish\": \"%s\", \"is_inside\": %d, \"order\": %d, \"spool\": %d, "
              "\"result\": %d, \"server\": %d, \"stdout\": %d, \"stderr\": %d, \"listeners\": [%s], "
              "\"main\": %d, \"status\": %d, \"has_ended\": %d, \"started\": %.6f, \"ended\": %.6f, \"started_ms\": %lld, "
-             "\"capture_started\": %.6f, \"room\": %lld, \"spool_size\": %lld, \"missing\": %lld, "
+             "\"capture_started\": %.6f, \"room\": %lld, \"spool_size\": %lld, \"missing\": %lld, \"open_lines\": %d, "
              "\"cpu_seconds\": %.6f, \"max_rss_bytes\": %lld, \"peak_bytes\": %lld}",
              inherit(common.daemon), run.request->id, *run.request->cgroup != 0, inherit(run.launch_spec),
              inherit(run.spool), inherit(run.result), inherit(run.server), inherit(run.pipes[0]),
              inherit(run.pipes[1]), listeners,
              run.main, run.status, run.has_ended, run.started, run.ended, run.started_ms, run.capture_started,
-             run.bytes_left, run.spool_size, run.missing, run.cpu_seconds, run.max_rss_bytes, run.peak_bytes);
+             run.bytes_left, run.spool_size, run.missing, run.open_lines, run.cpu_seconds, run.max_rss_bytes,
+             run.peak_bytes);
     snprintf(code, sizeof code, "/proc/self/fd/%d", inherit(common.code));
     char *argv[] = {(char *)common.python, "-I", "-S", "-X", "utf8", code, state, NULL};
     char *environment[] = {NULL};
@@ -109,7 +114,8 @@ static void append(int stream, char *frame, size_t length) {
     for (size_t written = 0; written < HEADER_BYTES + length;) {
         ssize_t part = write(run.spool, frame + written, HEADER_BYTES + length - written);
         if (part < 0) { /* most likely a full disk */
-            if (ftruncate(run.spool, run.spool_size) == 0 && stream != END) run.missing += (long long)length;
+            (void)!ftruncate(run.spool, run.spool_size);
+            if (stream != END) run.missing += (long long)length;
             return;
         }
         written += (size_t)part;
@@ -130,12 +136,17 @@ static void notify_listeners(void) {
 /* Read the available data, up to one frame. */
 static void read_pipe(int index) {
     static char frame[HEADER_BYTES + PAYLOAD_BYTES];
-    int available = 0;
-    if (run.bytes_left == 0 && ioctl(run.pipes[index], FIONREAD, &available) == 0 && available > 0) hand_over();
-    size_t limit = run.bytes_left < PAYLOAD_BYTES ? (size_t)run.bytes_left : PAYLOAD_BYTES;
+    int available = 0, stream = index == 0 ? STDOUT : STDERR;
+    bool is_head_full = run.bytes_left == 0 && ioctl(run.pipes[index], FIONREAD, &available) == 0 && available > 0;
+    if (is_head_full && !run.missing) hand_over();
+    bool is_discarding = is_head_full || run.missing; /* a handover has failed, and the script must not block */
+    size_t limit = run.bytes_left < PAYLOAD_BYTES && !is_discarding ? (size_t)run.bytes_left : PAYLOAD_BYTES;
     ssize_t length = read(run.pipes[index], frame + HEADER_BYTES, limit);
-    if (length > 0) {
-        append(index == 0 ? STDOUT : STDERR, frame, (size_t)length);
+    if (length > 0 && is_discarding) {
+        run.missing += length;
+    } else if (length > 0) {
+        run.open_lines = frame[HEADER_BYTES + length - 1] == '\n' ? run.open_lines & ~stream : run.open_lines | stream;
+        append(stream, frame, (size_t)length);
         if (run.missing) hand_over();
         run.bytes_left -= length;
         notify_listeners();
@@ -413,11 +424,11 @@ static void write_result(void) {
     int length = snprintf(text, sizeof frame - HEADER_BYTES,
                           "{\"outcome\": \"exited\", \"started_ms\": %lld, \"finished_ms\": %lld, \"exit_code\": %s, "
                           "\"signal\": %s, \"cpu_seconds\": %s, \"max_rss_bytes\": %lld, \"signalled_ms\": null, "
-                          "\"survivors\": [], \"unseen\": \"\", \"detail\": \"\"}",
+                          "\"survivors\": [], \"unseen\": \"\", \"detail\": \"\"%s}",
                           run.started_ms, run.started_ms + (long long)((run.ended - run.started) * 1000), exit_code,
-                          signal, cpu, rss);
-    if (pwrite(run.result, text, (size_t)length, 0) == length && ftruncate(run.result, length) == 0)
-        append(END, frame, (size_t)length);
+                          signal, cpu, rss, run.missing ? GAP_FIELDS : "");
+    if (pwrite(run.result, text, (size_t)length, 0) == length && ftruncate(run.result, length) == 0 && !run.missing)
+        append(END, frame, (size_t)length); /* after a gap, the daemon marks it and ends the log */
 }
 
 /* Main loop */

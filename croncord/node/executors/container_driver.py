@@ -57,6 +57,7 @@ SETUP_SECONDS: Final = 600.0
 """Timeout of `create` and of the start. Some storage drivers copy the whole image."""
 CALLS_TO_END: Final = 10
 """An upper bound for the calls and waits between a stop request and the driver's exit."""
+LOG_GAP: Final = "the connection to Docker was interrupted, so lines of the log may be missing"
 REMOVED_BEFORE_START: Final = (
     "another program, such as `container prune`, removed the container before it started; "
     "run the job again, and prune with `--filter label!=croncord.run`"
@@ -443,9 +444,6 @@ class Driver:
         is_cut_off = has_failed and state.has_exit_code and state.exit_code != client.returncode
         if (state.is_running or is_cut_off) and not self.report.has_log_gap:
             self._update(has_log_gap=True)
-            self._note(
-                "the connection to Docker was interrupted, so lines of the log may be missing"
-            )
         return state.is_running
 
     def _watch(self, client: subprocess.Popen[bytes]) -> None:
@@ -674,7 +672,7 @@ def result_fields(report: Report) -> dict[str, Any]:
     return {
         "image_digest": report.image_digest,
         "kill_proof": "none" if report.may_run else "runtime",
-        "log_gap": "a part of the log may be missing" if report.has_log_gap else "",
+        "log_gap": LOG_GAP if report.has_log_gap else "",
     }
 
 

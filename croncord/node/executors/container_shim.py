@@ -21,6 +21,7 @@ from typing import Any
 
 from croncord.node.executors.container_driver import (
     CALLS_TO_END,
+    LOG_GAP,
     REMOVED_BEFORE_START,
     Driver,
     Report,
@@ -148,7 +149,11 @@ class ContainerShim(Shim):
 
     def _on_message(self, message: str | list[str] | dict[str, Any]) -> None:
         if isinstance(message, dict):
+            had_gap = self._report.has_log_gap
             self._report = Report(**message)
+            if self._report.has_log_gap and not had_gap:
+                self._capture.mark_gap(LOG_GAP)
+                self._control.notify_listeners()
             if self._report.exit_code is not None and self._ended is None:
                 self._ended = boottime()
             return
@@ -158,7 +163,7 @@ class ContainerShim(Shim):
         if isinstance(message, list) or self._report.may_run or self._output_bytes:
             self._capture.note(self._masked(data))
         else:
-            self._capture.take_unsearched(STDERR, data)
+            self._capture.take(STDERR, data, is_searched=False)
         self._control.notify_listeners()
 
     def _take(self, stream: int, data: bytes) -> None:
@@ -237,7 +242,7 @@ class ContainerShim(Shim):
             self._outcome = "exited"
         if leftover := cleanup_note(self._order, report):  # a retry replaces the run's `detail`
             self._capture.note(self._masked(f"{leftover}\n".encode()))
-        notes = (cause, leftover, report.note)
+        notes = (cause, leftover, report.note, LOG_GAP if report.has_log_gap else "")
         self._notes += [self._masked(it.encode()).decode(errors="replace") for it in notes if it]
         self._has_children = False
 

@@ -19,7 +19,8 @@ from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.runs.record import NO_FILES, LogInfo, RunFiles
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import NO_FILES, Fault, LogInfo, RunFiles
 from croncord.errors import CronCordError, StoreError
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import boot_id
@@ -35,6 +36,7 @@ from croncord.protocol.artifacts import (
 )
 from croncord.protocol.log_frames import HEADER_BYTES, PAYLOAD_BYTES_MAX
 from croncord.protocol.ports import LogKey, OutputBehind, ScriptOutputs
+from croncord.text.error_line import shortened
 from croncord.text.os_errors import os_error_text
 
 COUNT_MAX: Final = 1000
@@ -51,10 +53,26 @@ _CREATE = os.O_CREAT | os.O_WRONLY | os.O_TRUNC
 _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
+class Kept(NamedTuple):
+    """What became of a run's artifacts."""
+
+    files: RunFiles = NO_FILES
+    note: str = ""
+    """Names what was not stored."""
+    is_lost: bool = False
+    """Whether that includes data, and not only links or sockets."""
+
+    @property
+    def fault(self) -> Fault | None:
+        if not self.is_lost:
+            return None
+        return Fault(reason=Reason.ARTIFACT_NOT_STORED, error=shortened(self.note))
+
+
 async def keep_files(
     logs: ScriptOutputs | None, key: LogKey, directory: Path, order: Order
-) -> tuple[RunFiles, str]:
-    """Store a run's artifacts; return their summary and a message for the run record.
+) -> Kept:
+    """Store a run's artifacts.
 
     Idempotent. The run's result does not wait for a failing store. Without `logs`, it only packs.
     """
@@ -62,7 +80,7 @@ async def keep_files(
     try:
         packed = await pack_files(directory, order)
         if packed is None or not (packed["count"] or packed["left_out"]):
-            return NO_FILES, ""
+            return Kept()
         started_at = datetime.fromtimestamp(order["prepared_ms"] / 1000).astimezone()
         stored = NO_FILES.stored
         if logs is not None:
@@ -70,11 +88,12 @@ async def keep_files(
     except (CronCordError, OSError) as error:
         reason = error.message if isinstance(error, CronCordError) else os_error_text(error)
         lost = max(1, packed["count"] + packed["left_out"]) if packed else 1
-        return RunFiles(left_out=lost), f"could not store the run's artifacts: {reason}"
+        note = f"could not store the run's artifacts: {reason}"
+        return Kept(RunFiles(left_out=lost), note, is_lost=True)
     files = RunFiles(
         count=packed["count"], bytes=packed["bytes"], left_out=packed["left_out"], stored=stored
     )
-    return files, packed["told"]
+    return Kept(files, packed["told"], is_lost=packed.get("is_lost", False))
 
 
 async def pack_files(directory: Path, order: Order) -> dict[str, Any] | None:
@@ -95,7 +114,7 @@ def _has_artifacts(directory: str | None) -> bool:
     try:
         with os.scandir(directory) as entries:
             return next(entries, None) is not None
-    except OSError:  # the script removed it
+    except (FileNotFoundError, NotADirectoryError):  # the script removed it
         return False
 
 
@@ -275,6 +294,7 @@ def _pack(directory: Path, order: Order) -> dict[str, Any]:
         "bytes": packer.bytes,
         "left_out": count,
         "told": _omitted_message(left_out, count),
+        "is_lost": bool(with_content),
     }
     rundir.write_json(str(directory), rundir.PACKED, packed)
     return packed

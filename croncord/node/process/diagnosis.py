@@ -9,7 +9,7 @@ from croncord.domain.runs.record import Execution
 from croncord.node.shim import rundir
 from croncord.node.shim.order import Order
 from croncord.node.shim.spawn import FALLBACK_NOTE, fallback_directory
-from croncord.protocol.log_frames import STDERR, STDOUT, Frame, shown
+from croncord.protocol.log_frames import STDERR, STDOUT, Frame, LogText, shown
 from croncord.text.error_line import LogLine, choose_error, plain_line
 
 LINES: Final = 10
@@ -43,6 +43,10 @@ class _StreamEnd:
             if not first:
                 self.pieces.popleft()
 
+    def end_line(self) -> None:
+        if self.pieces and not self.pieces[-1][1].endswith(b"\n"):
+            self.add(self.pieces[-1][0], b"\n")
+
     def lines(self) -> Iterator[tuple[int, str]]:
         """Yield each line with the number of the piece in which it ends."""
         unfinished = b""
@@ -59,18 +63,41 @@ class LogEnd:
 
     def __init__(self) -> None:
         self._excerpt = b""
+        self._text = LogText()
         self._streams = {STDOUT: _StreamEnd(), STDERR: _StreamEnd()}
         self._last_stream = self._piece = 0
+        self.is_held_back = False
+        """Whether the shim has yet to write the end of the output."""
 
     def feed(self, frames: Sequence[Frame]) -> None:
-        self._excerpt = (self._excerpt + b"".join(map(shown, frames)))[-_EXCERPT_BYTES:]
         for stream, group in groupby(frames, lambda it: it.stream):
-            if stream not in self._streams:
+            if stream in self._streams:
+                self._add_output(stream, b"".join(it.payload for it in group))
                 continue
-            if stream != self._last_stream:
-                self._last_stream = stream
-                self._piece += 1
-            self._streams[stream].add(self._piece, b"".join(it.payload for it in group))
+            for frame in group:
+                self._add_message(frame)
+
+    def _add_output(self, stream: int, data: bytes) -> None:
+        if stream != self._last_stream:
+            self._last_stream = stream
+            self._piece += 1
+        self._streams[stream].add(self._piece, data)
+        self._add_to_excerpt(data, is_marker=False)
+        self.is_held_back = False
+
+    def _add_message(self, frame: Frame) -> None:
+        if frame.is_preview:
+            self.is_held_back = True
+            return
+        if frame.is_gap:
+            self.is_held_back = False
+            for end in self._streams.values():
+                end.end_line()
+        self._add_to_excerpt(shown(frame), is_marker=frame.is_gap)
+
+    def _add_to_excerpt(self, data: bytes, *, is_marker: bool) -> None:
+        text = self._excerpt + self._text.add(data, is_marker=is_marker)
+        self._excerpt = text[-_EXCERPT_BYTES:]
 
     def excerpt(self) -> str:
         lines = self._excerpt.decode(errors="replace").splitlines()[-LINES:]

@@ -127,7 +127,9 @@ class EndedAttempts:
             end = self.conclusion(key).end
         except (OSError, msgspec.DecodeError):  # its delivery reports that
             return False
-        return end.has_failure_text or (end.outcome, end.exit_code) != ("exited", 0)
+        return (
+            end.has_failure_text or bool(end.fault) or (end.outcome, end.exit_code) != ("exited", 0)
+        )
 
     def _size(self, key: LogKey) -> int:
         """Return the bytes of the log and artifacts, or 0 if dropping them gains nothing."""

@@ -20,7 +20,7 @@ from typing import IO, Any, Final
 
 from croncord.node.process.forker import Declined, Forker, Meta
 from croncord.node.process.shim_code import BASE_PYTHON, copy_code, python_forker
-from croncord.node.shim.order import Order
+from croncord.node.shim.order import Order, head_bytes
 from croncord.node.shim.spawn import is_plain
 
 log = logging.getLogger(__name__)
@@ -160,12 +160,10 @@ def plan_of(order: Order, *, has_secrets: bool) -> tuple[str, ...]:
     """Encode a launch spec for the compiled shim; empty if that shim cannot handle it."""
     if has_secrets or order["log_texts"] or not is_plain({**order, "uid": None}):
         return ()
-    head_bytes = order["log_bytes"]
-    if order["on_limit"] != "kill":
-        head_bytes -= head_bytes // 2
+    head = head_bytes(order)
     timeout_seconds = -1 if order["timeout_seconds"] is None else order["timeout_seconds"]
     account = (-1, -1) if order["uid"] is None else (order["uid"], order["gid"], *order["groups"])
-    numbers = (order["not_before"], timeout_seconds, head_bytes, order["umask"], len(order["argv"]))
+    numbers = (order["not_before"], timeout_seconds, head, order["umask"], len(order["argv"]))
     plan = (
         order["directory"],
         order["script"],

@@ -20,12 +20,12 @@ from typing import Any, Final, TypeVar, cast
 import msgspec
 
 from croncord.domain.runs.annotations import MessageReader
-from croncord.domain.runs.lifecycle import LOGS_NOT_STORED
-from croncord.domain.runs.record import LogInfo, Messages, RunFiles, milliseconds
+from croncord.domain.runs.lifecycle import LOGS_NOT_STORED, Reason
+from croncord.domain.runs.record import Fault, LogInfo, Messages, RunFiles, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.host.shutdown_watch import ShutdownWatch
 from croncord.node.process import orphaned_attempt
-from croncord.node.process.artifacts import keep_files, pack_files
+from croncord.node.process.artifacts import Kept, keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of, found_line
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
@@ -37,6 +37,7 @@ from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKE
 from croncord.node.shim.usage import NODE_OUT_OF_MEMORY
 from croncord.protocol.log_frames import (
     END,
+    GAP,
     HEADER_BYTES,
     STDERR,
     STDOUT,
@@ -44,6 +45,7 @@ from croncord.protocol.log_frames import (
     Frame,
     decode_frames,
     encode_frame,
+    gap_marker,
 )
 from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
 from croncord.text.script_outputs import UNNAMED, with_annotation
@@ -66,7 +68,7 @@ class Spool:
         self.frames: list[Frame] = []
         """The decoded frames of the last `read`."""
         self._end_frame: dict[int, bytes] = {}
-        """The frame from `complete`, by offset. A full disk stores only part of it, or nothing."""
+        """The frames from `complete`, by offset. A full disk stores only part of them, or nothing."""
 
     def read(self, offset: int, end: int = sys.maxsize) -> bytes:
         """Return the next complete frames before `end`, or b"" if there are no valid ones yet."""
@@ -95,19 +97,20 @@ class Spool:
         frames, _ = decode_frames(os.pread(self._descriptor, offset - begin, begin))
         return len(frames) == 1 and frames[0].stream == END and frames[0].payload == result
 
-    def complete(self, offset: int, result: bytes) -> None:
-        """Truncate the spool at `offset` and write the end frame that the shim could not write.
+    def complete(self, offset: int, result: bytes, marker: bytes) -> None:
+        """Truncate the spool at `offset`, and write the end that the shim could not write.
 
-        If the store holds more than the spool retained, the gap becomes a file hole. It is never
-        read, because the store already has those bytes.
+        That is the `marker` of a gap, if any, and the end frame. If the store holds more than the
+        spool retained, the file gets a hole. It is never read, because the store has those bytes.
         """
-        frame = encode_frame(END, result, 0)
+        frames = encode_frame(SYSTEM, marker, 0, GAP) if marker else b""
+        frames += encode_frame(END, result, 0)
         try:
             os.ftruncate(self._descriptor, offset)
-            os.pwrite(self._descriptor, frame, offset)
+            os.pwrite(self._descriptor, frames, offset)
         except OSError as error:
             log.warning("cannot write the end of a run's log to its spool file: %s", error)
-        self._end_frame = {offset: frame}
+        self._end_frame = {offset: frames}
 
     def close(self) -> None:
         os.close(self._descriptor)
@@ -129,6 +132,7 @@ _HOST_STOPPED_DETAIL = (
     "the host shut down, and the run did not finish within the node's host_shutdown_wait_seconds"
 )
 _DROPPED_DETAIL = "the node dropped the log and artifacts, because it held too many unreported ones"
+_HELD_BACK_LOST = "the run's supervisor process ended before it had stored the end of the log"
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 _NO_MESSAGES = Messages()
@@ -223,20 +227,31 @@ class Supervision:
         """Do the rest of `supervise`."""
         end, self._result = conclusion.end, conclusion.result
         self.order = cast("Order", {"prepared_ms": conclusion.prepared_ms})
-        files, note, left_out = end.files, "", ""
+        note = ""
         try:
             if conclusion.result:
                 note = await self._store(self.open_spool())
         except OSError as error:
             note = f"{LOGS_NOT_STORED}: {error.strerror}"
-        if (self.directory / rundir.DROPPED).exists():
-            files, left_out = RunFiles(left_out=files.count + files.left_out), _DROPPED_DETAIL
-        elif (self.directory / rundir.PACKED).exists():
-            files, left_out = await keep_files(self._logs, self.key, self.directory, self.order)
-        notes = (end.detail, note, "" if left_out in end.detail else left_out)
-        detail = "; ".join(filter(None, notes))
-        end = msgspec.structs.replace(end, key=self.key, log=self._log, files=files, detail=detail)
+        kept = await self._deliver_files(end.files)
+        notes = (end.detail, note, "" if kept.note in end.detail else kept.note)
+        end = msgspec.structs.replace(
+            end,
+            key=self.key,
+            log=self._log,
+            files=kept.files,
+            fault=end.fault or kept.fault,
+            detail="; ".join(filter(None, notes)),
+        )
         return _with_log_warning(end) if note else end
+
+    async def _deliver_files(self, packed: RunFiles) -> Kept:
+        if (self.directory / rundir.DROPPED).exists():
+            files = RunFiles(left_out=packed.count + packed.left_out)
+            return Kept(files, _DROPPED_DETAIL, is_lost=bool(packed.count))
+        if (self.directory / rundir.PACKED).exists():
+            return await keep_files(self._logs, self.key, self.directory, self.order)
+        return Kept(packed)
 
     async def _store(self, spool: Spool) -> str:
         """Store the log, or return why that failed."""
@@ -257,10 +272,10 @@ class Supervision:
         text = spool.result or self._written_result() or await self._ensure_result(spool, None)
         await self._host.look(self.order.get("prepared_ms", 0))
         result = self._with_cause(json.loads(text))
-        files, left_out = await keep_files(logs, self.key, self.directory, self.order)
+        kept = await keep_files(logs, self.key, self.directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=is_log_read)
         messages = _with_warnings(self._with_log_gap(messages, result), result)
-        note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
+        note = "; ".join(filter(None, (note, kept.note, _rejected_note(messages))))
         # The cause of any other end, such as a timeout, is not in the log.
         failure_line = found_line(result, "failure") if result["outcome"] == "exited" else ""
         return msgspec.structs.replace(
@@ -270,7 +285,8 @@ class Supervision:
             error=failure_line or await self._error(result),
             has_failure_text=bool(failure_line),
             execution=execution_of(self.order, result),
-            files=files,
+            fault=kept.fault or self._search_fault(result),
+            files=kept.files,
             unmasked_outputs=unmasked,
         )
 
@@ -283,17 +299,28 @@ class Supervision:
             return ""
         return await asyncio.to_thread(self._log_end.error, result)
 
+    def _search_fault(self, result: dict[str, Any]) -> Fault | None:
+        error = self._search_error(result, "failure")
+        return Fault(reason=Reason.LOG_NOT_SEARCHED, error=error) if error else None
+
+    def _search_error(self, result: dict[str, Any], kind: str) -> str:
+        """Return why a line with one of the job's texts of that kind may have been missed."""
+        cause = result.get("log_gap") or result.get("search_error")
+        if not cause or kind not in self.order.get("log_texts", ()):
+            return ""
+        return f"the log was not fully searched for the job's {kind} texts: {cause}"
+
     def _with_log_gap(self, messages: Messages, result: dict[str, Any]) -> Messages:
-        """Distrust what the script printed if a part of it never reached the shim."""
-        cause = result.get("log_gap")
+        """Distrust what the script printed if the shim has not read all of it."""
+        if warning := self._search_error(result, "warning"):
+            warnings = with_annotation(messages.warnings, warning)
+            messages = msgspec.structs.replace(messages, warnings=warnings)
+        cause = result.get("log_gap") or result.get("outputs_error")
         if not cause:
             return messages
-        warnings = messages.warnings
-        if self.order.get("log_texts"):
-            warnings = with_annotation(warnings, f"{cause}, and with it one of the job's log texts")
         rejected = messages.rejected_outputs | {UNNAMED: cause}
         return msgspec.structs.replace(
-            messages, items=(), items_error=cause, rejected_outputs=rejected, warnings=warnings
+            messages, items=(), items_error=cause, rejected_outputs=rejected
         )
 
     def _with_cause(self, result: dict[str, Any]) -> dict[str, Any]:
@@ -415,6 +442,8 @@ class Supervision:
         for frame in spool.frames:
             if frame.is_output:
                 self._messages.feed(frame.stream, frame.payload)
+            elif frame.is_gap:
+                self._messages.drop_open_lines()
 
     async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a store call while the shim is running, and for `STORE_SECONDS` after it exits."""
@@ -437,8 +466,14 @@ class Supervision:
         async with self._concluding:
             self._result = self._written_result() or spool.result or await self._end_orphan()
         if at is not None:
-            spool.complete(at, self._result)
+            spool.complete(at, self._result, self._final_marker(json.loads(self._result)))
         return self._result
+
+    def _final_marker(self, result: dict[str, Any]) -> bytes:
+        """Return the marker for output that is missing at the end of the spool, if any."""
+        if marker := result.get("unwritten_marker"):
+            return str(marker).encode()
+        return gap_marker(None, _HELD_BACK_LOST) if self._log_end.is_held_back else b""
 
     async def _end_orphan(self) -> bytes:
         shim = self.shim

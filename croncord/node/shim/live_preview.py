@@ -1,9 +1,9 @@
-"""Periodic previews of a script's newest lines while its log is over the size limit.
+"""Periodic previews of a script's newest lines while the end of its log is held back.
 
 Beyond the head, log data is stored only when the run ends, so a user who follows the log could see
-nothing for hours. The newest lines are therefore written as system messages, which are the same for
-live and later readers and do not count as log data. The interval grows to 1/64 of the elapsed time:
-about 500 previews in a day, 650 in a month.
+nothing for hours. The newest lines are therefore written as previews, which readers drop once the
+end has arrived. The interval grows to 1/64 of the elapsed time: about 500 previews in a day,
+650 in a month.
 
 Imported by the shim: standard library only.
 """
@@ -16,6 +16,7 @@ PREVIEW_TAIL_LINES: Final = 5
 PAUSE_SECONDS: Final = 1.0
 RARER: Final = 64
 _SKIPPED_BYTES_MAX: Final = 200
+_HEADING: Final = b"Latest lines of %d more bytes, which are held back until the run finishes:\n"
 
 
 class LogPreviews:
@@ -33,7 +34,7 @@ class LogPreviews:
         return self._due if self._newest else None
 
     def note(self, data: bytes, now: float) -> None:
-        """Record printed data that is over the log limit."""
+        """Record printed data that is held back."""
         if self._began is None:
             self._began, self._due = now, now + PAUSE_SECONDS
         self._newest = (self._newest + data[-PREVIEW_TAIL_BYTES:])[-PREVIEW_TAIL_BYTES:]
@@ -50,10 +51,7 @@ class LogPreviews:
         preview = b"\n".join(lines[-PREVIEW_TAIL_LINES:]).decode(errors="ignore").encode()
         self._newest = b""
         self._due = now + max(PAUSE_SECONDS, (now - self._began) / RARER)
-        return b"Latest lines after %d more bytes of logs (not all are stored):\n%b\n" % (
-            self._bytes,
-            preview,
-        )
+        return _HEADING % self._bytes + preview + b"\n"
 
 
 def _from_first_control(line: bytes) -> bytes:

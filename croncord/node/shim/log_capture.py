@@ -1,200 +1,202 @@
-"""The shim's capture of a script's stdout and stderr, size-limited and safe on a full disk.
+"""The shim's capture of a script's stdout and stderr: masks, searches and writes them.
+
+No failure here reaches the supervisor, because the script must not depend on its log. A part that
+fails is not used again, and the result says what is missing.
 
 Imported by the shim: standard library and `croncord.protocol.log_frames` only.
 Stdout and stderr are separate pipes, so the order of lines is kept only within each stream.
 """
 
-import os
-import time
-from collections.abc import Iterator, Mapping
-from types import MappingProxyType
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
 
-from croncord.node.shim.host_masking import LogMask
-from croncord.node.shim.live_preview import LogPreviews
+from croncord.node.shim import rundir
+from croncord.node.shim.host_masking import LogMask, host_credentials, log_mask
 from croncord.node.shim.log_search import LogSearch
+from croncord.node.shim.order import Order, node_of
 from croncord.node.shim.output_record import OutputRecorder
-from croncord.node.shim.spawn import boottime
-from croncord.node.shim.tail import Tail
-from croncord.protocol.log_frames import (
-    END,
-    HEADER_BYTES,
-    STDERR,
-    STDOUT,
-    SYSTEM,
-    encode_frame,
-    encode_gap,
-)
+from croncord.node.shim.spool_writer import SpoolWriter
+from croncord.protocol.log_frames import STDERR, STDOUT
 
 __all__ = ["STDERR", "STDOUT", "Capture"]
 
 
 class Capture:
-    """Appends log frames to a spool file.
-
-    The first `head_bytes` are written as they arrive. Of the rest, the last `tail_bytes` are
-    buffered and appended at the end, with periodic previews until then. Data in between, or that
-    cannot be written, is counted and marked with a gap frame. A full disk never raises, because it
-    must not affect the script.
-    """
+    """The search and the recorder receive everything that the script prints, also what is dropped."""
 
     def __init__(
         self,
         spool: int,
-        head_bytes: int,
-        tail_bytes: int = 0,
-        masks: Mapping[int, LogMask] = MappingProxyType({}),
-        recorder: OutputRecorder | None = None,
-        *,
-        search: LogSearch | None = None,
+        order: Order,
+        secrets: Sequence[str] = (),
+        host_variables: Mapping[str, str] | None = None,
     ) -> None:
-        """`spool` is an open descriptor; `masks` redact secrets from each stream.
-
-        `recorder` and `search` receive everything that the script prints, including what is dropped.
-        """
-        self.recorder = recorder
-        self.search = search
-        self._late_recorder: OutputRecorder | None = None
-        self._masks = masks
+        """`spool` is an open descriptor. The host's credentials are masked too."""
         self._spool = spool
-        self._room = self._head_bytes = head_bytes
-        self._tail_bytes = tail_bytes
-        self._tail = Tail(tail_bytes)
-        self._beyond_bytes = 0
-        self._started = boottime()
-        self._size = 0
-        self._missing = 0
-        self._previews = LogPreviews()
-        self.dropped_bytes = 0
-        """Total log bytes missing from the spool."""
+        self._order = order
+        self._writer = SpoolWriter(spool, order)
+        self._masks: dict[int, LogMask] = {}
+        self._search: LogSearch | None = None
+        self._recorder: OutputRecorder | None = None
+        self._is_recorder_behind = False
+        """Whether it has yet to read what the compiled shim has written."""
+        self._discarded_bytes = 0
+        self._failure = ""
+        self._fields: dict[str, Any] = {}
+        with self._guard(self._give_up):
+            of_host = host_credentials(host_variables or {})
+            self._masks = {it: log_mask(secrets, of_host) for it in (STDOUT, STDERR)}
+            external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
+            self._recorder = OutputRecorder(secrets, external, of_host)
+            if texts := order.get("log_texts"):
+                self._search = LogSearch(texts, log_mask(secrets, of_host))
 
-    def go_on(self, *, started: float, size: int, room: int, missing: int) -> None:
-        """Resume an existing spool of `size` bytes, with `room` bytes of the head left."""
-        self._started = started
-        self._size = size
-        self._room = room
-        self._miss(missing)
-        if room and not missing:
-            # Reading a long spool now would delay the kill that is probably due.
-            self.recorder, self._late_recorder = None, self.recorder
-        elif self.recorder is not None:
-            self.recorder.catch_up(self._spool, is_complete=not missing)
-
-    @property
-    def milliseconds(self) -> int:
-        """Elapsed milliseconds since the start."""
-        return int((boottime() - self._started) * 1000)
+    def go_on(self, handoff: Mapping[str, Any]) -> None:
+        """Continue the log of the compiled shim."""
+        self._writer.go_on(
+            started=handoff["capture_started"],
+            size=handoff["spool_size"],
+            room=handoff["room"],
+            missing=handoff["missing"],
+            open_lines=[it for it in (STDOUT, STDERR) if handoff["open_lines"] & it],
+        )
+        # Reading a long spool now would delay the kill that is probably due.
+        self._is_recorder_behind = True
 
     @property
     def is_over_limit(self) -> bool:
         """Whether the script has printed more than the log limit."""
-        return self._beyond_bytes > self._tail_bytes
-
-    def take(self, stream: int, data: bytes) -> None:
-        """Capture data from one of the script's pipes, with secrets masked."""
-        if self._late_recorder is not None and len(data) > self._room:
-            self.recorder, self._late_recorder = self._late_recorder, None
-            self.recorder.catch_up(self._spool, is_complete=not self.dropped_bytes)
-        if self.recorder is not None:
-            self.recorder.feed_raw(stream, data)
-        mask = self._masks.get(stream)
-        self._keep(stream, mask.feed(data) if mask else data)
-
-    def take_unsearched(self, stream: int, data: bytes) -> None:
-        """Like `take`, for a message that is not the script's."""
-        search, self.search = self.search, None
-        self.take(stream, data)
-        self.search = search
-
-    def note(self, message: bytes) -> None:
-        """Log a message in the system stream, which does not count toward the limit."""
-        self._write(SYSTEM, message)
-
-    def flush(self) -> None:
-        """Capture the data that the masks hold back. Call this when the script has ended."""
-        for stream, mask in self._masks.items():
-            self._keep(stream, mask.end())
-
-    def _keep(self, stream: int, data: bytes) -> None:
-        if self.recorder is not None:
-            self.recorder.feed_masked(stream, data)
-        if self.search is not None:
-            self.search.feed(stream, data)
-        head, rest = data[: self._room], data[self._room :]
-        if head:
-            if self._fill_gap() and self._write(stream, head):
-                self._room -= len(head)
-            else:
-                self._miss(len(head))
-        if rest:
-            self._take_rest(stream, rest)
+        return self._writer.printed_bytes + self._discarded_bytes > self._order["log_bytes"]
 
     @property
     def preview_due_at(self) -> float | None:
         """Monotonic time at which the next preview is due."""
-        return self._previews.due_at
+        return None if self._failure else self._writer.preview_due_at
+
+    def take(self, stream: int, data: bytes, *, is_searched: bool = True) -> None:
+        """Capture data from one of the script's pipes."""
+        if self._failure:
+            self._discarded_bytes += len(data)
+            return
+        if len(data) > self._writer.room:
+            self._catch_up()
+        self._record(lambda it: it.feed_raw(stream, data))
+        with self._guard(self._give_up):
+            self._keep(stream, self._masks[stream].feed(data), is_searched=is_searched)
+
+    def note(self, message: bytes) -> None:
+        """Log a message of the node, which the caller has masked."""
+        with self._guard(self._give_up):
+            self._writer.note(message)
+
+    def mark_gap(self, cause: str) -> None:
+        """Mark that some output has not reached the pipes."""
+        with self._guard(self._give_up):
+            self._writer.mark_unknown_gap(cause)
 
     def glimpse(self) -> bool:
-        """Write a preview of the dropped data if one is due; return whether it was written."""
-        preview = self._previews.take(time.monotonic())
-        return bool(preview) and self._write(SYSTEM, preview)
+        """Write a preview of the held-back data if one is due; return whether it was written."""
+        with self._guard(self._give_up):
+            return not self._failure and self._writer.write_preview()
+        return True  # the marker of the failure
+
+    def finish(self) -> dict[str, Any]:
+        """Store all that is left after the script has ended. Return the fields for its result."""
+        with self._guard(self._give_up):
+            for stream, mask in self._masks.items():
+                self._keep(stream, mask.end())
+        with self._guard(self._stop_searching):
+            if self._search is not None:
+                self._fields["found_lines"] = self._search.end()
+        if not self._writer.has_everything:
+            self._catch_up()
+        self._record(self._write_outputs)  # before the log's end, which may fill the disk
+        with self._guard(self._give_up):
+            if not self._failure:
+                self._writer.finish()
+        if marker := self._writer.unwritten_marker:
+            self._fields["unwritten_marker"] = marker.decode()
+        return self._fields
+
+    @property
+    def notes(self) -> list[str]:
+        """What the run's detail says about the log."""
+        notes = [self._failure] if self._failure else []
+        if dropped := self._writer.dropped_bytes:
+            notes.append(f"{dropped} bytes of logs were dropped")
+        return notes
 
     def end(self, result: bytes) -> None:
-        """Write the held-back data, any gap, the tail and the end frame."""
-        self.flush()
-        for frame in self._tail_frames():
-            if not self._fill_gap() or not self._append(frame):
-                self._miss(len(frame) - HEADER_BYTES)
-        self._fill_gap()
-        self._write(END, result)
+        """Write the end frame."""
+        self._writer.end(result)
 
-    def _take_rest(self, stream: int, rest: bytes) -> None:
-        if not self._beyond_bytes:
-            self._write(SYSTEM, f"{self._limit_message()}\n".encode())
-        self._beyond_bytes += len(rest)
-        if not self._tail_bytes:
-            self._miss(len(rest))
+    def _keep(self, stream: int, masked: bytes, *, is_searched: bool = True) -> None:
+        self._record(lambda it: it.feed_masked(stream, masked))
+        if self._search is not None and is_searched:
+            with self._guard(self._stop_searching):
+                self._search.feed(stream, masked)
+        self._writer.write(stream, masked)
+
+    # Outputs
+
+    def _record(self, step: Callable[[OutputRecorder], None]) -> None:
+        if self._recorder is not None and not self._is_recorder_behind:
+            with self._guard(self._stop_recording):
+                step(self._recorder)
+
+    def _catch_up(self) -> None:
+        if self._is_recorder_behind:
+            self._is_recorder_behind = False
+            is_complete = not self._writer.dropped_bytes
+            self._record(lambda it: it.catch_up(self._spool, is_complete=is_complete))
+
+    def _write_outputs(self, recorder: OutputRecorder) -> None:
+        """Write the outputs unless the log has them unchanged."""
+        is_log_complete = self._writer.has_everything and not self._failure
+        record = recorder.record(is_log_complete=is_log_complete)
+        if record is None:
             return
-        self._previews.note(rest, time.monotonic())
-        before = self._tail.cut_bytes
-        try:
-            self._tail.push(encode_frame(stream, rest, self.milliseconds))
-        except OSError:  # disk full, or the directory is gone
-            self._miss(len(rest))
-        self._miss(self._tail.cut_bytes - before)
+        with suppress(OSError):
+            rundir.write_json(".", rundir.OUTPUTS, record)
+        if rundir.read_json(".", rundir.OUTPUTS) is None:  # a full disk can also truncate the file
+            self._fields["outputs_lost"] = True
 
-    def _limit_message(self) -> str:
-        if not self._tail_bytes:
-            return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
-        return (
-            f"log limit reached: the first {self._head_bytes} bytes are stored. The last {self._tail_bytes} "
-            "bytes will appear here when the run finishes. Until then, only excerpts of new log lines are shown"
-        )
+    # Failures
 
-    def _tail_frames(self) -> Iterator[bytes]:
+    @contextmanager
+    def _guard(self, on_failure: Callable[[str], None]) -> Iterator[None]:
         try:
-            yield from self._tail.frames()
-        except OSError:  # even if reads fail, the end frame must be written
+            yield
+        except Exception as error:  # noqa: BLE001  whatever it is, the script goes on
+            on_failure(f"failed on node {node_of(self._order)} ({_describe(error)})")
+
+    def _stop_searching(self, failed: str) -> None:
+        self._search = None
+        self._fields["search_error"] = f"the search {failed}"
+
+    def _stop_recording(self, failed: str) -> None:
+        self._recorder = None
+        self._fields["outputs_error"] = f"reading the outputs {failed}"
+
+    def _give_up(self, failed: str) -> None:
+        """Discard all further output, because it might be stored unmasked."""
+        if self._failure:
             return
+        self._failure = f"capturing the log {failed}"
+        self._fields |= {"log_gap": self._failure, "warning": self._failure}
+        self._masks = {}
+        with suppress(Exception):  # the marker below covers what this cannot write
+            self._writer.finish()
+        with suppress(OSError):  # the daemon then writes the marker
+            self._writer.mark_unknown_gap(self._failure)
 
-    def _miss(self, count: int) -> None:
-        self._missing += count
-        self.dropped_bytes += count
 
-    def _fill_gap(self) -> bool:
-        if self._missing and self._append(encode_gap(self._missing, self.milliseconds)):
-            self._missing = 0
-        return not self._missing
-
-    def _write(self, stream: int, payload: bytes) -> bool:
-        return self._append(encode_frame(stream, payload, self.milliseconds))
-
-    def _append(self, frame: bytes) -> bool:
-        written = 0
-        try:
-            while written < len(frame):
-                written += os.write(self._spool, frame[written:])
-        except OSError:  # probably a full disk: remove the partial frame and count it as missing
-            os.ftruncate(self._spool, self._size)
-            return False
-        self._size += len(frame)
-        return True
+def _describe(error: Exception) -> str:
+    """Name an exception and its place, without its text, which may quote a secret."""
+    trace = error.__traceback__
+    assert trace is not None
+    while trace.tb_next is not None:
+        trace = trace.tb_next
+    file = trace.tb_frame.f_code.co_filename.rpartition("/")[2]
+    return f"{type(error).__name__} in {file}, line {trace.tb_lineno}"

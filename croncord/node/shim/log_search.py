@@ -11,8 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from croncord.node.shim.host_masking import LogMask
-from croncord.node.shim.secret_masking import without_sequences
-from croncord.text.cuts import first_character, without_open_end
+from croncord.text.cuts import first_character, without_open_end, without_sequences
 
 _OPEN_LINE_BYTES_MAX: Final = 4096
 """A longer line is searched in pieces, which bounds the memory."""
@@ -30,7 +29,7 @@ class LogSearch:
     """Finds the first line for each list of texts, in streams that arrive in pieces of any size.
 
     The streams include a container's output and the journal of an adopted timer's service, but not the
-    messages of a container runtime. If a runtime has lost lines of the log, the run has a warning.
+    messages of a container runtime.
     """
 
     def __init__(self, texts: Mapping[str, Sequence[str]], mask: LogMask) -> None:

@@ -4,9 +4,11 @@ The shim imports this module, so it uses only the standard library.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Literal, NotRequired, TypedDict, cast
+from typing import Any, Final, Literal, NotRequired, TypedDict, cast
 
 from croncord.node.shim import rundir
+
+_LINE_BYTES_MAX: Final = 64 * 1024
 
 
 class _CommonFields(TypedDict):
@@ -121,3 +123,19 @@ def read_order(directory: str, name: str = rundir.ORDER) -> Order:
     An attempt that ended without a shim has only `run_id`, `attempt` and `prepared_ms`.
     """
     return cast("Order", rundir.read_json(directory, name) or {})
+
+
+def node_of(order: Order) -> str:
+    return order["environment"].get("CRONCORD_NODE", "")
+
+
+def head_bytes(order: Order) -> int:
+    """Return how much of a log is written as it arrives, before the head waits for a line's end."""
+    if order["on_limit"] == "kill":
+        return order["log_bytes"] - line_bytes(order)
+    return order["log_bytes"] - order["log_bytes"] // 2
+
+
+def line_bytes(order: Order) -> int:
+    """Return how far each side of a cut moves so that it does not split a line."""
+    return min(_LINE_BYTES_MAX, order["log_bytes"] // 8)

@@ -15,16 +15,11 @@ from itertools import accumulate
 from typing import Final
 
 from croncord.text.credentials import CHARACTERS_MIN
-from croncord.text.cuts import without_open_end
+from croncord.text.cuts import ESCAPE, SEQUENCE, without_open_end, without_sequences
 
 STARS: Final = b"***"
 _LINE_BYTES_MIN: Final = 8
 _LOOK_BYTES: Final = 16
-_ESCAPE: Final = b"\x1b"
-_SEQUENCE: Final = re.compile(
-    rb"(\x1b(?:\[[0-?]*[ -/]*[@-~]|[\]PX^_][^\x07\x1b\n]*(?:\x07|\x1b\\)|[ -/]*[0-~]?)\x0f?)"
-)
-"""What `croncord.text.ansi` removes, and the shift-in that `tput sgr0` can append."""
 _HELD_SEQUENCE_BYTES_MAX: Final = 4096
 """Beyond this, sequences overtake the text that is held back, which bounds the memory."""
 _QUOTED_BY_BASH: Final = re.compile(rb"""['"\\|&;()<>!{}*\[?\]^$`]|^[#~]|[=:]~""")
@@ -60,7 +55,7 @@ class Mask:
             return []
         data = text.encode()
         found = self._pattern.findall(data)
-        if _ESCAPE in data:
+        if ESCAPE in data:
             found += self._pattern.findall(without_sequences(data))
         return [form.decode(errors="replace") for form in found]
 
@@ -68,7 +63,7 @@ class Mask:
         if self._pattern is None:
             return data
         data = self._held + data
-        if _ESCAPE not in data and not self._held_raw:
+        if ESCAPE not in data and not self._held_raw:
             masked, self._held = self._mask_bytes(data, is_last=is_last)
             return masked
         masked, self._held = self._mask_text(data, is_last=is_last)
@@ -84,7 +79,7 @@ class Mask:
     def _mask_text(self, data: bytes, *, is_last: bool) -> tuple[bytes, bytes]:
         """Like `_mask_bytes`, but skip escape sequences. Those in a secret follow its stars."""
         whole = data if is_last else without_open_end(data)
-        pieces = _SEQUENCE.split(whole)
+        pieces = SEQUENCE.split(whole)
         texts, sequences = pieces[::2], pieces[1::2]
         text = b"".join(texts)
         spans, open_at = self._scan(text, is_last=is_last)
@@ -134,10 +129,6 @@ class Mask:
                 if form.startswith(look) and form.startswith(data[at:]):
                     return at
         return len(data)
-
-
-def without_sequences(data: bytes) -> bytes:
-    return _SEQUENCE.sub(b"", data) if _ESCAPE in data else data
 
 
 def _starred(data: bytes, spans: Iterable[tuple[int, int]]) -> bytes:

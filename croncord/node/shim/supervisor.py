@@ -23,13 +23,10 @@ from typing import Any, Final, NamedTuple, NoReturn
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.control_socket import Control, PollLoop, listen_at
-from croncord.node.shim.host_masking import host_credentials, log_mask
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, look, marks_of
 from croncord.node.shim.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
-from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.order import Order, read_order
-from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.spawn import (
     WAIT_SECONDS_MAX,
     boottime,
@@ -38,7 +35,6 @@ from croncord.node.shim.spawn import (
     set_subreaper,
 )
 from croncord.node.shim.usage import Gauge, cpu_seconds
-from croncord.text.credentials import Credential
 
 DRAIN_SECONDS: Final = 2.0
 """How long to keep reading after the script exits while another process holds its pipes open."""
@@ -150,7 +146,7 @@ class Shim:
         self._marks = marks_of(order["run_id"], order["attempt"])
         self._result = files.result
         self._spool = files.spool
-        self._capture = self._new_capture([])
+        self._capture = Capture(files.spool, order, secrets)
         self._loop = PollLoop()
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)
@@ -172,18 +168,6 @@ class Shim:
         self._is_inside = is_inside
         self._group: Cgroup | None = None
         self._gauge = Gauge(order["memory_bytes"], order["processes"])
-
-    def _new_capture(self, of_host: list[Credential]) -> Capture:
-        """Mask the host's credentials too, since logs are replicated."""
-        order, secrets = self._order, self._secrets
-        tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
-        masks = {stream: log_mask(secrets, of_host) for stream in (STDOUT, STDERR)}
-        external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
-        recorder = OutputRecorder(secrets, external, of_host)
-        texts = order.get("log_texts")
-        search = LogSearch(texts, log_mask(secrets, of_host)) if texts else None
-        head_bytes = order["log_bytes"] - tail_bytes
-        return Capture(self._spool, head_bytes, tail_bytes, masks, recorder, search=search)
 
     def supervise(self, report_ready: Callable[[], None]) -> None:
         """Start the script, supervise it until it exits, and write the result."""
@@ -218,12 +202,7 @@ class Shim:
         self._max_rss_bytes = max(handoff["max_rss_bytes"], handoff["peak_bytes"])
         if handoff["has_ended"]:
             self._status, self._ended = handoff["status"], handoff["ended"]
-        self._capture.go_on(
-            started=handoff["capture_started"],
-            size=handoff["spool_size"],
-            room=handoff["room"],
-            missing=handoff["missing"],
-        )
+        self._capture.go_on(handoff)
         for listener, is_notified, is_owed in handoff["listeners"]:
             connected = socket.socket(fileno=listener)
             self._control.welcome(connected, is_notified=bool(is_notified), is_owed=bool(is_owed))
@@ -283,8 +262,8 @@ class Shim:
         return launch(self._order)
 
     def _adopt(self, launched: Launched) -> None:
-        if of_host := host_credentials(launched.from_host or {}):
-            self._capture = self._new_capture(of_host)
+        if launched.from_host:
+            self._capture = Capture(self._spool, self._order, self._secrets, launched.from_host)
         self._main = launched.pid
         main = look(launched.pid)
         known = {
@@ -451,12 +430,10 @@ class Shim:
     def _write_result(self) -> None:
         self._note_leftovers()
         self._release_pipes()
-        self._capture.flush()
+        about_log = self._capture.finish()
         survivors = list(self._ending.survivors) if self._ending else []
         if len(survivors) > _NAMED_SURVIVORS:
             self._notes.append(f"{len(survivors)} processes could not be killed")
-        if self._capture.dropped_bytes:
-            self._notes.append(f"{self._capture.dropped_bytes} bytes of logs were dropped")
         ended = boottime() if self._ended is None else self._ended
         result: dict[str, Any] = {
             "outcome": self._outcome,
@@ -469,16 +446,12 @@ class Shim:
             "signalled_ms": self._signalled_ms,
             "survivors": survivors[:_NAMED_SURVIVORS],
             "unseen": self._ending.unseen if self._ending else "",
-            "detail": "; ".join(self._notes)[:_DETAIL_CHARACTERS],
+            "detail": "; ".join([*self._capture.notes, *self._notes])[:_DETAIL_CHARACTERS],
         }
-        result |= self._exit_fields()
+        result |= self._exit_fields() | about_log
         self._note_sigterm()
         if self._sigterm_from is not None:
             result["sigterm_from"] = self._sigterm_from
-        if self._capture.search is not None:
-            result["found_lines"] = self._capture.search.end()
-        if not self._record_outputs():
-            result["outputs_lost"] = True
         text = json.dumps(result).encode()
         os.pwrite(self._result, text, 0)
         os.ftruncate(self._result, len(text))
@@ -492,18 +465,6 @@ class Shim:
         if os.WIFEXITED(self._status):
             return {"exit_code": os.WEXITSTATUS(self._status)}
         return {"signal": os.WTERMSIG(self._status)}
-
-    def _record_outputs(self) -> bool:
-        """Write the outputs unless the log has them unchanged. Return False on failure."""
-        recorder, is_log_complete = self._capture.recorder, not self._capture.dropped_bytes
-        record = recorder.record(is_log_complete=is_log_complete) if recorder else None
-        if record is None:
-            return True
-        try:
-            rundir.write_json(".", rundir.OUTPUTS, record)
-        except OSError:
-            return False
-        return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk truncates the file
 
     def _total_cpu_seconds(self) -> float:
         """Return the tree's CPU time from its cgroup, or else from the reaped processes.

@@ -34,5 +34,5 @@ async def keep(logs, key, directory):
 async def leave(logs, key, files, **limits):
     """Keep files of an attempt; returns what its result says of them."""
     with tempfile.TemporaryDirectory() as directory:
-        kept, _ = await keep(logs, key, run_directory(Path(directory) / "1", files, **limits))
-    return kept
+        kept = await keep(logs, key, run_directory(Path(directory) / "1", files, **limits))
+    return kept.files

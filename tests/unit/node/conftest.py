@@ -68,7 +68,7 @@ class MemoryLogs:
         size = len(self.held[key])
         return LogStatus(size=size, complete=key in self.closed, info=LogInfo(bytes=size))
 
-    async def read(self, key, *, holders=(), offset=0, stream=None, follow=False):
+    async def read(self, key, *, holders=(), offset=0, stream=None, follow=False, expected_bytes=0):
         at = offset
         for frame in decode_frames(self.held[key][offset:])[0]:
             name = NAMES.get(frame.stream)

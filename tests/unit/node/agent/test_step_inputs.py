@@ -291,9 +291,8 @@ async def test_warning_in_the_truncated_part_of_a_log_counts(site, secrets, show
     assert (run.reason, run.messages.warnings) == (Reason.WARNING, (f"no rows in {shown}",))
 
 
-async def test_a_step_names_rejected_outputs_and_omitted_artifacts_but_a_cleanup_starts(site):
-    script = f'{OUTPUT_TOO_LONG}; echo ::output dir=/x; seq 999 > "$CRONCORD_FILES/dump.sql"'
-    await site.job("export", script, limits={"files_bytes": 1024})
+async def test_a_step_names_rejected_outputs_but_a_cleanup_starts(site):
+    await site.job("export", f"{OUTPUT_TOO_LONG}; echo ::output dir=/x")
     await site.job("archive", "true", "export")
     cleanup = 'echo "${CRONCORD_OUTPUT_rows-unset} $CRONCORD_OUTPUT_dir $CRONCORD_MISSING_INPUTS"'
     await site.job("cleanup", cleanup, "export:always")
@@ -301,15 +300,35 @@ async def test_a_step_names_rejected_outputs_and_omitted_artifacts_but_a_cleanup
     cause = "the value is longer than 1024 characters"
     assert first.state is RunState.SUCCEEDED
     assert run_view(first).messages.rejected_outputs == {"rows": cause}
-    missing = (
-        f"upstream run run0 of export: the output rows was rejected: {cause}; artifacts were not "
-        "stored (dump.sql: total artifact size would exceed 1024 bytes (limits.files_bytes))"
-    )
+    missing = f"upstream run run0 of export: the output rows was rejected: {cause}"
     assert site.refusal(await site.step("archive")) == (
         f"missing inputs from {missing}. Fix the cause, then rerun the upstream step."
     )
     assert site.log(await site.step("cleanup")) == f"unset /x {missing}\n"
     await eventually(lambda: not list(site.bench.runs.iterdir()))
+
+
+DUMP = 'seq 999 > "$CRONCORD_FILES/dump.sql"'
+TOO_LARGE = "total artifact size would exceed 1024 bytes (limits.files_bytes)"
+
+
+@pytest.mark.parametrize("level", [8])
+async def test_a_lost_artifact_fails_the_run_and_its_handler_learns_why(site):
+    await site.job("export", DUMP, limits={"files_bytes": 1024})
+    await site.job("cleanup", 'echo "$CRONCORD_MISSING_INPUTS"', "export:failure")
+    first = await site.run("export")
+    assert (first.state, first.reason, first.exit_code) == ("failed", "artifact_not_stored", 0)
+    assert first.error == f'1 artifact was not stored ("dump.sql": {TOO_LARGE})'
+    assert f"dump.sql: {TOO_LARGE}" in site.log(await site.step("cleanup"))
+
+
+@pytest.mark.parametrize("level", [7, 8])
+@pytest.mark.parametrize(("code", "error"), [(0, TOO_LARGE), (3, TOO_LARGE), (1, "ERROR: own")])
+async def test_no_exit_code_makes_a_lost_artifact_a_success(site, code, error):
+    script = f"{DUMP}; echo ERROR: own; exit {code}"
+    await site.job("export", script, limits={"files_bytes": 1024}, exit_codes={"warning": [3]})
+    run = await site.run("export")
+    assert (run.state, error in run.error) == ("failed", True)
 
 
 async def test_links_and_special_files_do_not_stop_a_step_and_programs_stay_executable(site):

@@ -291,7 +291,8 @@ async def test_container_survives_a_restart_of_docker(node, daemon, tmp_path, en
     assert (end.outcome, end.exit_code) == ("exited", 0), end.detail
     assert "lines of the log may be missing" in end.detail
     assert end.messages.items_error
-    assert "one of the job's log texts" in end.messages.warnings[-1]
+    assert end.fault.reason == "log_not_searched"
+    assert any(frame.is_gap for frame in node.logs.frames(key))
     assert daemon.docker("inspect", container_name(key)).returncode
 
 

@@ -50,7 +50,7 @@ async def contents(logs, key, files):
 
 
 async def kept(logs, directory, key=KEY):
-    files, told = await keep(logs, key, directory)
+    files, told, _ = await keep(logs, key, directory)
     return files, told, await contents(logs, key, files)
 
 
@@ -180,7 +180,7 @@ async def test_a_store_that_refuses_them_does_not_hold_up_the_result(
         raise StoreError("the disk is full")
 
     monkeypatch.setattr(memory_logs, "open", refuse)
-    files, told = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
+    files, told, _ = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
     assert files == RunFiles(left_out=1)
     assert told == "could not store the run's artifacts: the disk is full"
 
@@ -299,3 +299,34 @@ async def test_artifacts_survive_a_reboot_while_the_log_waits_for_the_cluster(be
     is_connected.set()
     end = await bench.runner.wait(key)
     assert await contents(bench.logs, key, end.files) == {"a": b"1\n"}
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("seq 9 > a; ln -s a link; mkfifo pipe", None),
+        (
+            "seq 9 > a; seq 999 > dump.sql",
+            '"dump.sql": total artifact size would exceed 1024 bytes',
+        ),
+        ("touch $(seq 1001)", "exceeds the limit of 1000 artifacts"),
+    ],
+    ids=["no-data", "size", "count"],
+)
+@pytest.mark.heavy
+async def test_a_lost_file_is_a_fault_of_the_run(bench, script, error):
+    _, end = await bench.run(f'cd "$CRONCORD_FILES"; {script}', files_bytes=1024)
+    assert end.files.left_out
+    if error is None:
+        assert end.fault is None
+    else:
+        assert (end.fault.reason, error in end.fault.error) == ("artifact_not_stored", True)
+
+
+async def test_a_failing_store_is_a_fault_of_the_run(memory_logs, tmp_path, monkeypatch):
+    async def refuse(*_arguments, **_options):
+        raise StoreError("no member has room")
+
+    monkeypatch.setattr(memory_logs, "open", refuse)
+    kept = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
+    assert kept.fault.error == "could not store the run's artifacts: no member has room"

@@ -305,7 +305,7 @@ async def test_output_beyond_the_limit_is_cut_and_the_cut_is_marked(bench):
     assert len(bench.logs.output(key)) == 100_000
     assert sum(gap_bytes(frame) for frame in frames) == 2_900_000
     assert "2900000 bytes of logs were dropped" in end.detail
-    assert "the first 50000 bytes" in bench.logs.system(key)[0]
+    assert "held back until the run finishes" in bench.logs.system(key)[0]
 
 
 async def test_a_script_that_closes_its_output_and_lives_on_is_waited_for(bench):

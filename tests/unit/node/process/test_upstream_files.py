@@ -66,7 +66,7 @@ async def test_modes_times_and_empty_directories_are_restored(memory_logs, tmp_p
     (directory / "files" / "cache" / "empty").mkdir(parents=True)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind("socket")
-    stored, _ = await keep(memory_logs, LogKey("n1", 1), directory)
+    stored, *_ = await keep(memory_logs, LogKey("n1", 1), directory)
     files = await download(memory_logs, [run_on("n1", stored)], tmp_path)
     job = tmp_path / "collect"
     assert (job / "tool").stat().st_mode & 0o4100 == 0o100
@@ -80,7 +80,7 @@ async def test_many_links_do_not_hide_an_omitted_file(memory_logs, tmp_path):
     directory = run_directory(tmp_path / "run", {"z": b"too large"}, bytes_max=1)
     for number in range(NAMED_MAX + 1):
         (directory / "files" / f"link{number}").symlink_to("z")
-    stored, _ = await keep(memory_logs, LogKey("n1", 1), directory)
+    stored, *_ = await keep(memory_logs, LogKey("n1", 1), directory)
     files = await download(memory_logs, [run_on("n1", stored)], tmp_path)
     assert files.omitted["n1"].startswith("artifacts were not stored (z: total artifact size")
 

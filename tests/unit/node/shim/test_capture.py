@@ -1,25 +1,36 @@
-"""How output is kept within a limit, and what happens when the disk refuses it."""
+"""The capture stores what was printed, within its limit, and no failure in it escapes."""
 
+import contextlib
 import os
+import random
 import resource
 import signal
 
 import pytest
-from hypothesis import HealthCheck, given, settings
-from hypothesis import strategies as st
 
+from croncord.node.shim import rundir
 from croncord.node.shim.log_capture import Capture
+from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.output_record import OutputRecorder
+from croncord.node.shim.secret_masking import Mask
+from croncord.node.shim.spool_writer import SpoolWriter
 from croncord.node.shim.tail import Tail
 from croncord.protocol.log_frames import (
     END,
+    PAYLOAD_BYTES_MAX,
     STDERR,
     STDOUT,
-    SYSTEM,
     decode_frames,
     encode_frame,
     gap_bytes,
 )
+from croncord.text.cuts import without_sequences
+from tests.plugins.selection import sweep
+from tests.support import printed_output as printed
+from tests.support.log_samples import text_of
+
+DISK = b"node n1 could not write to its disk"
+TEXTS = {"failure": ["Fatal error"], "warning": ["vanished"]}
 
 
 @pytest.fixture
@@ -30,125 +41,171 @@ def spool(tmp_path, monkeypatch):
     os.close(descriptor)
 
 
+def order(limit=1000, on_limit="truncate", **fields):
+    return {
+        "log_bytes": limit,
+        "on_limit": on_limit,
+        "environment": {"CRONCORD_NODE": "n1"},
+    } | fields
+
+
 def frames_of(spool):
-    frames, consumed = decode_frames(os.pread(spool, 1 << 20, 0))
+    frames, consumed = decode_frames(os.pread(spool, os.fstat(spool).st_size, 0))
     assert consumed == os.fstat(spool).st_size
     return frames
 
 
-def gaps(frames):
-    return [gap_bytes(frame) for frame in frames if gap_bytes(frame)]
-
-
-def output(frames, stream=STDOUT):
+def output(frames, stream):
     return b"".join(frame.payload for frame in frames if frame.stream == stream)
 
 
-def test_both_streams_are_kept_in_the_order_they_were_read(spool):
-    capture = Capture(spool, 1000)
-    for stream, data in ((STDOUT, b"a"), (STDERR, b"b"), (STDOUT, b"\xff\x00c")):
-        capture.take(stream, data)
+def end(capture):
+    fields = capture.finish()
     capture.end(b"{}")
-    frames = frames_of(spool)
-    assert [(f.stream, f.payload) for f in frames] == [
-        (STDOUT, b"a"),
-        (STDERR, b"b"),
-        (STDOUT, b"\xff\x00c"),
-        (END, b"{}"),
-    ]
-    assert capture.dropped_bytes == 0
+    return fields
 
 
-@pytest.mark.parametrize("pieces", [[10, 10], [25], [5, 5, 5, 5, 30], [20, 1], [1] * 50])
-def test_the_first_bytes_up_to_the_limit_are_kept_and_the_rest_is_counted(spool, pieces):
-    capture = Capture(spool, 20)
-    for size in pieces:
-        capture.take(STDOUT, b"x" * size)
-    capture.end(b"{}")
-    frames = frames_of(spool)
-    total = sum(pieces)
-    assert len(output(frames)) == min(total, 20)
-    assert sum(gaps(frames)) == capture.dropped_bytes == max(0, total - 20)
-    assert [f.payload for f in frames if f.stream == SYSTEM and not gap_bytes(f)] == (
-        [b"log limit of 20 bytes reached; the rest of the log is dropped\n"] if total > 20 else []
-    )
-
-
-def test_a_disk_that_refuses_costs_bytes_which_are_marked_where_they_are_missing(spool):
+@contextlib.contextmanager
+def file_size_limit(size):
     old = resource.getrlimit(resource.RLIMIT_FSIZE)
     was = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
-    capture = Capture(spool, 1000)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, old[1]))
     try:
-        resource.setrlimit(resource.RLIMIT_FSIZE, (20, old[1]))
-        capture.take(STDOUT, b"before")
-        capture.take(STDOUT, b"x" * 50)
-        capture.take(STDERR, b"y" * 7)
-        size = os.fstat(spool).st_size
+        yield
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, old)
         signal.signal(signal.SIGXFSZ, was)
-    assert size == 8 + len("before"), "a half-written frame is taken back"
-    capture.take(STDOUT, b"after")
-    capture.end(b"{}")
-    frames = frames_of(spool)
-    assert [(f.stream, f.payload) for f in frames] == [
-        (STDOUT, b"before"),
-        (SYSTEM, b"57"),
-        (STDOUT, b"after"),
-        (END, b"{}"),
-    ]
-    assert capture.dropped_bytes == 57
 
 
-@given(
-    pieces=st.lists(
-        st.tuples(st.sampled_from([STDOUT, STDERR]), st.binary(min_size=1)), max_size=40
-    ),
-    head=st.integers(1, 60),
-    tail=st.integers(1, 60),
-)
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_head_and_tail_are_kept_whatever_the_pieces(spool, pieces, head, tail):
-    os.ftruncate(spool, 0)
-    capture = Capture(spool, head, tail)
-    for stream, data in pieces:
-        capture.take(stream, data)
-    capture.end(b"{}")
+MASKS = {
+    "none": ((), {}),
+    "password": ((printed.PASSWORD,), {}),
+    "token": ((printed.TOKEN,), {}),
+    "key": ((printed.KEY,), {}),
+    "host": ((), printed.HOST_VARIABLES),
+    "all": ((printed.PASSWORD, printed.TOKEN, printed.KEY), printed.HOST_VARIABLES),
+}
+
+
+def reads(rng, data):
+    """Split data as a pipe might, often into reads of the full size."""
+    sizes = rng.choice([[PAYLOAD_BYTES_MAX], [4096], [1, 2, 7, 300, 5000, PAYLOAD_BYTES_MAX]])
+    at = 0
+    while at < len(data):
+        yield data[at : (at := at + rng.choice(sizes))]
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("on_limit", ["truncate", "kill"])
+@pytest.mark.parametrize("mask", MASKS)
+@pytest.mark.parametrize("block", sweep(range(10), in_gate=1))
+def test_any_output_in_any_reads_gives_the_reference_log(spool, mask, on_limit, block):
+    for seed in range(10 * block, 10 * block + 10):
+        os.ftruncate(spool, 0)
+        check_against_reference(spool, random.Random(f"{mask}{on_limit}{seed}"), mask, on_limit)
+
+
+def check_against_reference(spool, rng, mask, on_limit):
+    secrets, host = MASKS[mask]
+    streams = rng.choice([[STDOUT], [STDERR], [STDOUT, STDERR]])
+    said = rng.sample(["Fatal error", "vanished", "Fatal  error"], rng.randrange(3))
+    size = rng.choice([0, 900, 40_000, 300_000])
+    whole = {it: printed.varied(rng, size, [*secrets, *host.values()], said) for it in streams}
+    total = sum(len(it.masked) for it in whole.values())
+    limit = max(1024, rng.choice([1024, total // 3, total - 1, total, total * 3 // 2, 2**24]))
+    texts = rng.choice([{}, TEXTS])
+
+    capture = Capture(spool, order(limit, on_limit, log_texts=texts), secrets, host)
+    pipes = {stream: list(reads(rng, it.raw))[::-1] for stream, it in whole.items()}
+    while readable := [stream for stream, left in pipes.items() if left]:
+        stream = rng.choice(readable)
+        capture.take(stream, pipes[stream].pop())
+    fields = end(capture)
+
     frames = frames_of(spool)
-    written = b"".join(data for _, data in pieces)
-    kept = b"".join(frame.payload for frame in frames if frame.is_output)
-    cut = max(0, len(written) - head - tail)
-    assert kept == written[:head] + written[max(head, len(written) - tail) :]
-    assert gaps(frames) == ([cut] if cut else [])
-    assert capture.dropped_bytes == cut
-    assert capture.is_over_limit == (cut > 0)
     assert frames[-1].stream == END
+    assert fields.keys() <= {"found_lines"}, fields
+    assert capture.is_over_limit == (total > limit)
+    plain = b"\n".join(without_sequences(it.masked) for it in whole.values())
+    found = {kind for kind, (text,) in texts.items() if text.encode() in plain}
+    assert fields.get("found_lines", {}).keys() == found
+    if len(streams) == 1:
+        assert text_of(frames) == printed.stored_text(whole[streams[0]].masked, limit, on_limit)
+    gaps = [at for at, frame in enumerate(frames) if frame.is_gap]
+    assert len(gaps) == (total > limit)
+    cut = gaps[0] if gaps else len(frames)
+    for stream, (_, masked) in whole.items():
+        assert masked.startswith(output(frames[:cut], stream))
+        assert masked.endswith(output(frames[cut:], stream))
+    stored = sum(len(it.payload) for it in frames if it.is_output)
+    assert (stored + sum(map(gap_bytes, frames)), stored <= limit) == (total, True)
 
 
-def test_the_cut_lies_between_head_and_tail_and_the_reader_is_informed_when_it_begins(spool):
-    capture = Capture(spool, 4, 3)
-    for data in (b"abcd", b"efgh", b"ijkl"):
+def test_a_full_read_after_a_possible_secret_is_stored(spool):
+    capture = Capture(spool, order(2**24), [printed.PASSWORD])
+    for data in (b"rows", b"1" * PAYLOAD_BYTES_MAX):
         capture.take(STDOUT, data)
-    told = [frame.payload for frame in frames_of(spool) if frame.stream == SYSTEM]
-    assert b"The last 3 bytes will appear here" in told[0]
-    capture.end(b"{}")
-    assert [(f.stream, f.payload) for f in frames_of(spool) if f.payload != told[0]] == [
-        (STDOUT, b"abcd"),
-        (SYSTEM, b"5"),
-        (STDOUT, b"jkl"),
-        (END, b"{}"),
-    ]
+    capture.note(b"n" * (PAYLOAD_BYTES_MAX + 1))
+    assert end(capture) == {}
+    assert text_of(frames_of(spool)) == b"rows" + b"1" * PAYLOAD_BYTES_MAX
+
+
+def test_both_streams_are_cut_between_their_lines(spool):
+    capture = Capture(spool, order(1024))
+    for number in range(500):  # each read ends within a line
+        for stream in (STDOUT, STDERR):
+            capture.take(stream, b"EUR\npay %d " % number if number else b"pay 0 ")
+            if number % 3 == stream:
+                capture.take(stream, b"EUR\npay ")
+    end(capture)
+    frames = frames_of(spool)
+    (cut,) = (at for at, frame in enumerate(frames) if frame.is_gap)
+    assert all(output(frames[cut:], it).startswith(b"pay ") for it in (STDOUT, STDERR))
+
+
+def test_what_the_disk_rejects_is_marked_where_it_is_missing(spool):
+    capture = Capture(spool, order())
+    with file_size_limit(20):
+        for stream, data in ((STDOUT, b"before"), (STDOUT, b"x" * 50), (STDERR, b"y" * 7)):
+            capture.take(stream, data)
+    assert os.fstat(spool).st_size == 8 + len("before"), "a half-written frame is taken back"
+    capture.take(STDOUT, b"after")
+    end(capture)
+    marker = b"[57 bytes of output are left out here: %b]\n" % DISK
+    assert text_of(frames_of(spool)) == b"before\n" + marker + b"after"
+
+
+def test_a_marker_that_the_disk_rejects_is_left_to_the_daemon(spool):
+    capture = Capture(spool, order())
+    with file_size_limit(40):
+        capture.take(STDOUT, b"x" * 50)
+        fields = end(capture)
+    assert (
+        fields["unwritten_marker"].encode()
+        == b"[50 bytes of output are left out here: %b]\n" % DISK
+    )
+    assert frames_of(spool) == []
+
+
+def test_a_full_disk_leaves_no_unmarked_hole_in_the_tail(spool):
+    capture = Capture(spool, order(1024))
+    capture.take(STDOUT, b"head\n" * 103 + b"lost\n")
+    with file_size_limit(1):
+        capture.take(STDOUT, b"rejected\nhalf of a")
+    capture.take(STDOUT, b" line\nlast\n")
+    end(capture)
+    marker = b"[29 bytes of output are left out here: %b]\n" % DISK
+    assert text_of(frames_of(spool)) == b"head\n" * 103 + marker + b"last\n"
 
 
 def test_a_tail_needs_no_more_room_than_twice_its_size_and_a_piece(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     tail = Tail(1000)
     for number in range(500):
-        tail.push(encode_frame(STDOUT, b"%03d" % number * 20, 0))
-    kept = b"".join(decode_frames(frame)[0][0].payload for frame in tail.frames())
-    assert len(kept) == 1000
-    assert kept.endswith(b"499")
-    assert tail.cut_bytes == 500 * 60 - 1000
+        tail.push(STDOUT, b"%03d" % number * 20, 0, is_mid_line=True)
+    assert sum(os.fstat(it).st_size for it in tail._files) < 2 * 1200
+    dropped, frames = tail.cut(100)
+    assert (dropped, output(frames, STDOUT)[-3:]) == (500 * 60 - 1000, b"499")
     assert list(tmp_path.iterdir()) == []
 
 
@@ -157,43 +214,76 @@ def test_a_directory_that_is_gone_costs_the_tail_and_nothing_else(tmp_path, monk
     place.mkdir()
     monkeypatch.chdir(place)
     place.rmdir()
-    capture = Capture(spool, 4, 4)
-    capture.take(STDOUT, b"abcdefghij")
-    capture.end(b"{}")
-    assert output(frames_of(spool)) == b"abcd"
-    assert gaps(frames_of(spool)) == [6]
+    capture = Capture(spool, order(8))
+    capture.take(STDOUT, b"abc\nefghij")
+    end(capture)
+    assert text_of(frames_of(spool)) == b"abc\n[6 bytes of output are left out here: %b]\n" % DISK
 
 
-def test_what_is_not_kept_is_glimpsed_and_the_glimpses_are_no_part_of_the_output(
-    spool, monkeypatch
-):
+def test_held_back_output_is_previewed(spool, monkeypatch):
     now = 50.0
     monkeypatch.setattr("time.monotonic", lambda: now)
-    capture = Capture(spool, 10, 10)
-    printed = b""
-    for n in range(100):
-        printed += b"%03d\n" % n
-        capture.take(STDOUT, b"%03d\n" % n)
+    capture = Capture(spool, order(24))
+    for number in range(100):
+        capture.take(STDOUT, b"%03d\n" % number)
         now += 0.1
         capture.glimpse()
-    live = frames_of(spool)
-    capture.end(b"{}")
-    frames = frames_of(spool)
-    assert frames[: len(live)] == live
-    remarks = [frame.payload for frame in live if frame.stream == SYSTEM]
-    assert b"are stored" in remarks[0]
-    assert len(remarks) == 10
-    assert remarks[-1].endswith(b"\n091\n")
-    assert output(frames) == printed[:10] + printed[-10:]
-    assert gaps(frames) == [400 - 20] == [capture.dropped_bytes]
+    previews = [frame.payload for frame in frames_of(spool) if frame.is_preview]
+    assert (len(previews), previews[-1][-5:]) == (10, b"\n092\n")
 
 
-def test_commands_survive_a_log_limit_that_is_reached_after_an_early_takeover(tmp_path):
-    with (tmp_path / "spool").open("wb", buffering=0) as spool:
-        size = spool.write(encode_frame(STDOUT, b"::item a\n", 0))
-        capture = Capture(spool.fileno(), 100, recorder=OutputRecorder())
-        capture.go_on(started=0, size=size, room=91, missing=0)
-        capture.take(STDOUT, b"::item b\n")
-        capture.take(STDOUT, b"x" * 100 + b"\n::item c\n::warning late\n")
-    record = capture.recorder.record(is_log_complete=False)
-    assert (record["items"], record["warnings"]) == (["a", "b", "c"], ("late",))
+def test_commands_survive_a_log_limit_that_is_reached_after_an_early_takeover(spool):
+    size = os.write(spool, encode_frame(STDOUT, b"::item a\n", 0))
+    capture = Capture(spool, order(200))
+    capture.go_on(
+        {"capture_started": 0, "spool_size": size, "room": 91, "missing": 0, "open_lines": 0}
+    )
+    capture.take(STDOUT, b"::item b\n")
+    capture.take(STDOUT, b"x" * 200 + b"\n::item c\n::warning late\n" + b"y\n" * 200)
+    end(capture)
+    record = rundir.read_json(".", rundir.OUTPUTS)
+    assert (record["items"], record["warnings"]) == (["a", "b", "c"], ["late"])
+
+
+def fail(*_arguments, **_options):
+    raise ValueError(printed.PASSWORD)
+
+
+def capture_with_failure(spool, monkeypatch, kind, method):
+    capture = Capture(spool, order(log_texts=TEXTS), [printed.PASSWORD])
+    capture.take(STDOUT, b"::output a=1\nbefore s3cr")
+    with monkeypatch.context() as patch:
+        patch.setattr(kind, method, fail)
+        capture.take(STDOUT, b"3t-Pa55word\n")
+    capture.take(STDOUT, printed.PASSWORD.encode() + b" after\n")
+    fields = end(capture)
+    assert printed.PASSWORD[:4] not in f"{frames_of(spool)}{fields}{capture.notes}"
+    assert frames_of(spool)[-1].stream == END
+    return fields, text_of(frames_of(spool)).decode()
+
+
+@pytest.mark.parametrize(("kind", "method"), [(Mask, "feed"), (SpoolWriter, "write")])
+def test_a_failure_to_mask_or_store_ends_the_log_with_its_cause(spool, monkeypatch, kind, method):
+    fields, text = capture_with_failure(spool, monkeypatch, kind, method)
+    cause = fields["log_gap"]
+    assert cause.startswith("capturing the log failed on node n1 (ValueError in test_capture.py")
+    assert text == f"::output a=1\nbefore \n[output is missing here: {cause}]\n"
+
+
+@pytest.mark.parametrize(
+    ("kind", "method", "field"),
+    [(LogSearch, "feed", "search_error"), (OutputRecorder, "feed_raw", "outputs_error")],
+)
+def test_a_failure_to_search_or_read_outputs_keeps_the_log(spool, monkeypatch, kind, method, field):
+    fields, text = capture_with_failure(spool, monkeypatch, kind, method)
+    assert "failed on node n1" in fields[field]
+    assert text == "::output a=1\nbefore ***\n*** after\n"
+
+
+def test_without_its_masks_nothing_is_stored_but_the_limit_still_counts(spool, monkeypatch):
+    monkeypatch.setattr(Mask, "__init__", fail)
+    capture = Capture(spool, order(on_limit="kill"), [printed.PASSWORD])
+    capture.take(STDOUT, printed.PASSWORD.encode() * 100)
+    assert capture.is_over_limit
+    assert end(capture)["log_gap"]
+    assert text_of(frames_of(spool)).startswith(b"[output is missing here")

@@ -94,9 +94,10 @@ async def test_head_and_tail_of_a_long_output_are_kept_with_the_cut_between(benc
     key, end = await bench.run("seq 100000", log_bytes=2000)
     whole = b"".join(b"%d\n" % n for n in range(1, 100_001))
     assert end.outcome == "exited"
-    assert bench.logs.output(key) == whole[:1000] + whole[-1000:]
+    head, tail = whole[: whole.index(b"\n278\n") + 1], whole[whole.index(b"\n99835\n") + 1 :]
+    assert bench.logs.output(key) == head + tail
     gaps = [gap_bytes(frame) for frame in bench.logs.frames(key) if gap_bytes(frame)]
-    assert gaps == [len(whole) - 2000]
+    assert gaps == [len(whole) - len(head + tail)]
 
 
 async def test_a_job_may_want_to_be_ended_when_it_prints_too_much(bench):

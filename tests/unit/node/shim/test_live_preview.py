@@ -11,7 +11,7 @@ def test_a_second_passes_before_the_first_glimpse_and_it_says_how_far_the_output
     assert glimpses.take(100.9) == b""
     assert (
         glimpses.take(101.0)
-        == b"Latest lines after 8 more bytes of logs (not all are stored):\none\ntwo\n"
+        == b"Latest lines of 8 more bytes, which are held back until the run finishes:\none\ntwo\n"
     )
     assert glimpses.due_at is None
     assert glimpses.take(999.0) == b""
