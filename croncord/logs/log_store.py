@@ -93,9 +93,27 @@ class LogStore:
         """Start or continue a log written on this node; return the offset to append at."""
         return await self.local.begin(key, started_ms=milliseconds(started_at), is_own=True)
 
-    async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
-        """Append frames at `offset`; see `LocalLogs.append`. A full disk is not an error."""
-        return await self.local.append(key, offset, frames, may_drop=True)
+    async def append(
+        self, key: LogKey, offset: int, frames: bytes, *, needs_room: bool = False
+    ) -> int:
+        """Append frames at `offset`; see `LocalLogs.append`."""
+        if not needs_room:
+            return await self.local.append(key, offset, frames, drops_as=self._node)
+        self.local.require_room()
+        return await self.local.append(key, offset, frames)
+
+    async def put(self, key: LogKey, frames: bytes) -> LogInfo:
+        self.require_room()
+        await self.local.begin(key, is_own=True)
+        try:
+            await self.local.append(key, 0, frames)
+        except StoreError:
+            await self.delete([key])
+            raise
+        return await self.close(key)
+
+    def require_room(self) -> None:
+        self.local.require_room()
 
     async def close(self, key: LogKey) -> LogInfo:
         return await self.local.close_log(key)
@@ -270,15 +288,10 @@ class LogStore:
         return lambda offset: peers.log_stream(address, key, offset=offset, follow=False)
 
     def _is_current(self, key: LogKey) -> bool:
-        """Check whether the local copy is closed or receiving live data."""
         try:
-            live = self.local.live(key)
-            if live is not None:
-                return not (live.resting or live.behind)
-            row = self.local.row(key)
+            return self.local.is_current(key)
         except Invalid:
             return False
-        return row is not None and row.closed
 
     def _reachable(self, holders: Sequence[str]) -> Iterator[tuple[Peers, str]]:
         for name in holders:
@@ -329,4 +342,4 @@ def _more_severe(failure: CronCordError, error: CronCordError) -> CronCordError:
 def _gap(start: int, end: int | None) -> LogChunk:
     size = "the rest" if end is None else f"about {end - start} bytes"
     message = f"[{size} of the log cannot be read: this part is corrupted on every node that has a copy]\n"
-    return LogChunk("system", message.encode(), start, end or start, 0)
+    return LogChunk("system", message.encode(), start, end or start, 0, is_gap=True)

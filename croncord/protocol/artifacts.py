@@ -145,7 +145,10 @@ class StoredFiles:
     async def _read(self, position: int) -> AsyncGenerator[bytes, None]:
         frames, before = divmod(position, PAYLOAD_BYTES_MAX)
         offset = frames * (HEADER_BYTES + PAYLOAD_BYTES_MAX)
-        chunks = self._logs.read(self._key, holders=self._holders, offset=offset)
+        size = self._files.stored.bytes
+        chunks = self._logs.read(
+            self._key, holders=self._holders, offset=offset, expected_bytes=size
+        )
         async with aclosing(cast("AsyncGenerator[LogChunk, None]", chunks)):
             async for chunk in chunks:
                 if chunk.stream != "stdout":  # a gap marker

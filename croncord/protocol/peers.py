@@ -13,7 +13,7 @@ from croncord.clock.cluster import ClockReading
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.verification import Anchor, ChainReport
 from croncord.domain.node_model import FreezeOrder
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import LogInfo, Run
 from croncord.domain.totals import TotalsIndex, TotalsPage
 from croncord.protocol import host_requests
 from croncord.protocol.host_requests import HostReply, HostRequest
@@ -28,6 +28,7 @@ CLUSTER_HEADER: Final = "Croncord-Cluster"
 """The caller's cluster ID. It guards against mistakes; the signature authenticates the caller."""
 LOG_PATH: Final = "logs/{run}/{attempt}"
 READ_SECONDS: Final = 5.0
+BODY_BYTES_MAX: Final = 64 * 1024
 _SLOW_SECONDS: Final = 60.0
 _SCAN_SECONDS: Final = 600.0
 _MIB: Final = 1024 * 1024
@@ -55,6 +56,7 @@ class PeerCall(Generic[P, R]):
     read_seconds: float = READ_SECONDS
     """The call fails if no data arrives for this long."""
     response_bytes_max: int = _MIB
+    body_bytes_max: int = BODY_BYTES_MAX
     is_none_if_missing: bool = False
 
     @cached_property
@@ -125,6 +127,9 @@ class Peers(ABC):
     )
     log_fence = PeerCall[[LogKey], LogStatus](
         "POST", f"{LOG_PATH}/fence", read_seconds=_SLOW_SECONDS
+    )
+    log_put = PeerCall[[LogKey, bytes], LogInfo](
+        "POST", LOG_PATH, body="log", body_bytes_max=2 * _MIB
     )
     logs_held = PeerCall[[Sequence[LogKey]], list[LogStatus | None]](
         "POST", "logs/held", body="list of logs"

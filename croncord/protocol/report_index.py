@@ -14,6 +14,7 @@ class ReportIndex:
     def __init__(self, reports: Iterable[NodeReport] = ()) -> None:
         self.offsets_ms: dict[str, int] = {}
         self.pressed: dict[str, str] = {}
+        self.with_disk_problems: dict[str, bool] = {}
         self.users: dict[str, UnixUsers] = {}
         self.faults: dict[str, Collection[str]] = {}
         self.off_periods: dict[str, OffPeriods] = {}
@@ -31,6 +32,7 @@ class ReportIndex:
         entries: tuple[tuple[dict[str, Any], object], ...] = (
             (self.offsets_ms, report.clock_offset_ms),
             (self.pressed, it.pressure),
+            (self.with_disk_problems, any(check.check == "disks" for check in it.checks)),
             (self.users, users),
             (self.faults, it.faults),
             (self.off_periods, it.off_periods),

@@ -174,6 +174,8 @@ class OpenOutput(WorkerRequest, frozen=True, kw_only=True):
 
     key: LogKey
     started_at: datetime
+    needs_room: bool = False
+    """Whether a member without room raises StoreError. Otherwise, it stores a gap."""
 
 
 class AppendOutput(WorkerRequest, frozen=True, kw_only=True):
@@ -182,6 +184,7 @@ class AppendOutput(WorkerRequest, frozen=True, kw_only=True):
     key: LogKey
     offset: int
     frames: bytes
+    needs_room: bool = False
 
 
 class CloseOutput(WorkerRequest, frozen=True, kw_only=True):
@@ -196,6 +199,7 @@ class StoreOutput(WorkerRequest, frozen=True, kw_only=True):
     key: LogKey
     started_at: datetime
     frames: bytes
+    needs_room: bool = False
 
 
 class DeleteOutput(WorkerRequest, frozen=True, kw_only=True):
@@ -210,6 +214,7 @@ class ReadOutput(WorkerRequest, frozen=True, kw_only=True):
     key: LogKey
     holders: tuple[str, ...]
     offset: int
+    expected_bytes: int = 0
 
 
 class SecretChecked(WorkerRequest, frozen=True, kw_only=True):

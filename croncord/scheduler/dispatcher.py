@@ -305,6 +305,7 @@ class Dispatcher:
             quiet=self._quiet(names),
             offsets_ms=reported.offsets_ms,
             pressed=reported.pressed,
+            with_disk_problems=reported.with_disk_problems,
             users=reported.users,
             faults=reported.faults,
             off_periods=reported.off_periods,

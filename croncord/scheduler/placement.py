@@ -157,14 +157,18 @@ class Placer:
         node = self._state.nodes[name]
         self._admission.add_load(node)
         self._assigned.setdefault(job.id, []).append(name)
-        return Placed(name, choose_replicas(run_id, self._writer(node), self._alive))
+        avoid_replicas = self._facts.with_disk_problems
+        replicas = choose_replicas(run_id, self._writer(node), self._alive, avoid=avoid_replicas)
+        return Placed(name, replicas)
 
     def _writer(self, node: Node) -> str:
         """Return the member that writes the logs of a run on this node, which may be a worker."""
         if not is_worker(node):
             return node.name
         member = self._facts.members_of_workers.get(node.name, "")
-        return member if member in self._alive else self._facts.leader
+        first = member if member in self._alive else self._facts.leader
+        with_room = (it for it in (first, *self._alive) if it not in self._facts.with_disk_problems)
+        return next(with_room, first)
 
     def _spread(self, job: Job) -> dict[str, int]:
         assigned = self._assigned.get(job.id, [])

@@ -47,6 +47,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """Each node's clock minus the leader's."""
     pressed: Mapping[str, str] = {}
     """Nodes under resource pressure, which take no new runs, and the cause."""
+    with_disk_problems: Collection[str] = frozenset()
+    """Members that may have no room for logs."""
     users: Mapping[str, UnixUsers] = {}
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""

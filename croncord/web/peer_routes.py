@@ -33,7 +33,16 @@ from croncord.net.peer_auth import PeerVerifier, body_digest
 from croncord.protocol.host_requests import HostReply, HostRequest
 from croncord.protocol.node_table import MESSAGE_BYTES_MAX, MemberReport, TableChanges, pack, unpack
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, PREFIX, P, PeerCall, Peers, R
+from croncord.protocol.peers import (
+    BODY_BYTES_MAX,
+    CLUSTER_HEADER,
+    LOG_PATH,
+    PREFIX,
+    P,
+    PeerCall,
+    Peers,
+    R,
+)
 from croncord.protocol.ports import (
     AuditPages,
     HistoryPages,
@@ -79,7 +88,6 @@ async def _join(request: web.Request) -> web.Response:
     return web.Response(body=answer, content_type="application/octet-stream")
 
 
-BODY_BYTES_MAX: Final = 64 * 1024
 PAUSE_SECONDS: Final = 5.0
 """Interval for checking that the client of an idle log stream is still connected."""
 
@@ -148,6 +156,7 @@ def peer_routes(
         calls.route(Peers.log_tail_offset, logs.tail_offset),
         calls.route(Peers.log_prefix_sha256, logs.prefix_sha256),
         calls.route(Peers.log_fence, logs.fence),
+        calls.route(Peers.log_put, logs.put),
         calls.route(Peers.logs_held, logs.statuses),
         calls.route(Peers.logs_deleted, are_deleted),
         calls.route(Peers.logs_whole, logs.whole),
@@ -199,7 +208,9 @@ class _Calls:
         async def handle(request: web.Request) -> web.StreamResponse:
             if call.method == "GET":
                 self._check_without_body(request)
-            body = await self._signed_body(request) if call.method == "POST" else b""
+            body = b""
+            if call.method == "POST":
+                body = await self._signed_body(request, at_most=call.body_bytes_max)
             result = untyped(*_arguments(call, request, body))
             return _msgpack_response(await result if isawaitable(result) else result)
 
@@ -365,9 +376,9 @@ def _msgpack_response(value: object) -> web.Response:
 
 def _arguments(call: PeerCall[P, R], request: web.Request, body: bytes) -> list[object]:
     kinds, _ = call.types
-    if call.body:
-        return [_decoded(body, kinds[0], call.body)]
     key = [_key(request)] if kinds[:1] == (LogKey,) else []
+    if call.body:
+        return [*key, _decoded(body, kinds[-1], call.body)]
     query = [
         _number(request, name) if kind is int else request.query.get(name, "")
         for name, kind in zip(call.query, kinds[len(key) :], strict=True)

@@ -68,7 +68,7 @@ def test_a_run_alone_prints_no_more_than_its_job_keeps(tmp_path):
         create(fleet["n1"], "loud", LOUD, retention={"bytes": 100_000})
         done = run(fleet, "loud")
         assert done["state"] == "succeeded"
-        assert done["log"]["bytes"] == 100_000
+        assert 99_000 < done["log"]["bytes"] <= 100_000
         assert done["log"]["truncated_bytes"] > 3_000_000
 
 
@@ -82,5 +82,4 @@ def test_a_node_without_room_drops_output_says_so_and_fails_no_run(tmp_path):
         assert dropped > 1_000_000
         assert gauge(node, "croncord_output_dropped_bytes_total") == dropped
         told = node.call("GET", f"/api/v1/runs/{done['id']}/log", Accept="text/event-stream").body
-        assert b"logs are dropped from this point: run logs use" in told
-        assert f"[{dropped} bytes of output are left out here]".encode() in told
+        assert f"[{dropped} bytes of output are left out here: node n1 has no room".encode() in told

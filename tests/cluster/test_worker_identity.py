@@ -44,6 +44,7 @@ FOR_MEMBERS = """
     GET logs/{run}/{attempt} | GET logs/{run}/{attempt}/status | GET logs/{run}/{attempt}/check
     GET logs/{run}/{attempt}/tail | GET logs/{run}/{attempt}/prefix | POST logs/{run}/{attempt}/fence
     POST logs/held | POST logs/deleted | POST logs/whole | POST shrink | POST sole-copies
+    POST logs/{run}/{attempt}
 """
 OWN_TESTS = {
     ("POST", "/internal/v1/worker"): "tests/unit/node/worker/test_worker_effects.py",

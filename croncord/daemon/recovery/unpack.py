@@ -191,7 +191,7 @@ class Unpacking:
         if self._is_log_kept:
             return
         if piece.data:
-            await local.append(key, piece.offset, piece.data, may_drop=False)
+            await local.append(key, piece.offset, piece.data)
         if piece.is_last:
             self._closing.add(asyncio.create_task(local.close_log(key)))
             if len(self._closing) >= _CLOSES_AT_ONCE:

@@ -3,7 +3,8 @@
 import asyncio
 import logging
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -11,11 +12,12 @@ import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.feature_level import Rule
+from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
 from croncord.domain.runs.log_replicas import choose_replicas
-from croncord.domain.runs.record import Run
-from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.errors import CronCordError, FieldError, Invalid, StoreError
 from croncord.features.webhooks.service import WebhookService
 from croncord.protocol.artifacts import FullFrames
 from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
@@ -56,6 +58,7 @@ class PingService:
         self._webhooks = services.get(WebhookService)
         self._audit_events = services.audit_events
         self._logs = services.logs
+        self._peers = services.peers
         self._name = services.name
 
     async def report(
@@ -134,13 +137,11 @@ class PingService:
         """Store the log of a run that is already recorded, so that a failure loses only the log."""
         key = LogKey(run.id, run.attempt)
         nodes = self._state_client.state.nodes.values()
-        up = [node.name for node in nodes if node.up and not is_worker(node)]
-        replicas = choose_replicas(run.id, self._name, up)
+        up = [node for node in nodes if node.up and not is_worker(node)]
         try:
             async with asyncio.timeout(STORE_SECONDS):
-                await self._logs.open(key, started_at=run.started_at or run.nominal_time)
-                await self._logs.append(key, 0, frames)
-                log = await self._logs.close(key)
+                writer, log = await self._store_with_room(key, run, frames, up)
+            replicas = choose_replicas(run.id, writer, [node.name for node in up])
             with_log = msgspec.structs.replace(run, log=log, replicas=replicas)
             await self._state_client.propose(
                 lambda at: AttachPingLog(at=at, by=run.by, run=with_log)
@@ -148,6 +149,23 @@ class PingService:
         except (CronCordError, TimeoutError) as error:
             cause = str(error) or "the disk is too slow"
             _log.warning("could not store the log of the external run %s: %s", run.id, cause)
+
+    async def _store_with_room(
+        self, key: LogKey, run: Run, frames: bytes, members: Sequence[Node]
+    ) -> tuple[str, LogInfo]:
+        """Return the member that has stored the log. If none has room, this one stores a gap."""
+        with suppress(StoreError):
+            return self._name, await self._logs.put(key, frames)
+        for node in members:
+            if node.name == self._name or self._peers is None:
+                continue
+            try:
+                return node.name, await self._peers.log_put(node.http, key, frames)
+            except CronCordError as error:
+                _log.info("%s did not accept the log of run %s: %s", node.name, run.id, error)
+        await self._logs.open(key, started_at=run.started_at or run.nominal_time)
+        await self._logs.append(key, 0, frames)
+        return self._name, await self._logs.close(key)
 
 
 def _parse_event(word: str) -> tuple[PingEvent, int | None]:

@@ -13,9 +13,18 @@ from collections.abc import Sequence
 
 from croncord.errors import Conflict
 from croncord.logs.output.chunks import CHUNK_BYTES, Chunk, Position, from_frame, merge
-from croncord.logs.output.counters import Tally, output_bytes
+from croncord.logs.output.counters import Tally
 from croncord.logs.output.keys import LogRow
-from croncord.protocol.log_frames import END, SYSTEM, Frame, decode_frames, encode_frame, encode_gap
+from croncord.protocol.log_frames import (
+    END,
+    PREVIEW,
+    SYSTEM,
+    Frame,
+    decode_frames,
+    encode_frame,
+    encode_gap,
+    gap_bytes,
+)
 
 
 class LiveLog:
@@ -52,6 +61,7 @@ class LiveLog:
         self.dropped_bytes = 0
         """Total log bytes dropped for lack of disk space."""
         self._pending_gap_bytes = 0
+        self._gap_cause = ""
         self._changed = asyncio.Event()
 
     @property
@@ -73,9 +83,10 @@ class LiveLog:
         """Append data that starts at the source offset `source`; return the bytes added.
 
         Data that was already received is ignored. If `drop` gives a reason, the data is counted and
-        discarded: a system message marks the start and a gap frame records the size. The end frame
-        is always kept. Raises Conflict if earlier bytes are missing, or the log is closed or
-        fenced.
+        discarded: a preview marks the start, and a gap frame records the size and the reason. The
+        end frame is always kept.
+
+        Raises Conflict if earlier bytes are missing, or the log is closed or fenced.
         """
         known = self.taken - source
         if known < 0:
@@ -126,21 +137,21 @@ class LiveLog:
             if frame.stream == END:
                 self._keep([frame], encode_frame(END, frame.payload, frame.milliseconds))
                 continue
-            size = len(output_bytes([frame]))
+            size = len(frame.payload) if frame.is_output else gap_bytes(frame)
             if size and not self._pending_gap_bytes:
-                self._add_system_message(
-                    f"logs are dropped from this point: {reason}", frame.milliseconds
-                )
+                self._begin_gap(reason, frame.milliseconds)
             self._source += frame.size
             self._pending_gap_bytes += size
             self.dropped_bytes += size
 
-    def _add_system_message(self, text: str, milliseconds: int) -> None:
-        remark = encode_frame(SYSTEM, text.encode(), milliseconds)
-        self._add(decode_frames(remark)[0], remark, 0)
+    def _begin_gap(self, cause: str, milliseconds: int) -> None:
+        self._gap_cause = cause
+        text = f"Output is dropped from this point: {cause}\n"
+        preview = encode_frame(SYSTEM, text.encode(), milliseconds, PREVIEW)
+        self._add(decode_frames(preview)[0], preview, 0)
 
     def _note_gap(self, milliseconds: int) -> None:
-        gap = encode_gap(self._pending_gap_bytes, milliseconds)
+        gap = encode_gap(self._pending_gap_bytes, milliseconds, self._gap_cause)
         self._pending_gap_bytes = 0
         frames, _ = decode_frames(gap)
         self._add(frames, gap, 0)

@@ -212,13 +212,15 @@ class LocalLogs(HeldLogs):
             return None
         return LiveLog(raw_key, row, held, tally)
 
-    async def append(self, key: LogKey, source: int, data: bytes, *, may_drop: bool) -> int:
+    async def append(
+        self, key: LogKey, source: int, data: bytes, *, drops_as: str | None = None
+    ) -> int:
         """Append data at the source offset `source`; return the next source offset.
 
-        Waits while the disk cannot keep up. If the disk budget is used up, or writes fail and the
-        buffer is full, the data is dropped and counted; without `may_drop`, StoreError is raised
-        instead. Raises Conflict if earlier bytes are missing or the log is closed, and NotFound if
-        it was not begun.
+        Waits while the disk cannot keep up. Raises StoreError if the disk budget is used up, or
+        writes fail and the buffer is full. With `drops_as`, the name of this node, such data is
+        instead replaced by a gap. Raises Conflict if earlier bytes are missing or the log is
+        closed, and NotFound if it was not begun.
         """
         if source:  # a log that arrives whole is closed before a commit can find it open
             await checkpoint()  # producers append in a loop that rarely has to wait
@@ -229,14 +231,22 @@ class LocalLogs(HeldLogs):
         if live is None:
             return self._append_to_closed(key, source, data)
         shortage = self._shortage()
-        if shortage and not may_drop:
-            hint = "Free up disk space, or raise the log storage limit (--output-bytes)."
-            raise self.failure or StoreError(
-                f"no space for copies of run logs: {shortage}", hint=hint
-            )
-        self._live.feed(live, source, data, drop=shortage)
+        if shortage and drops_as is None:
+            raise self._no_room(shortage)
+        cause = f"node {drops_as} has no room for logs ({shortage})" if shortage else ""
+        self._live.feed(live, source, data, drop=cause)
         self._writer.kick()
         return live.taken
+
+    def require_room(self) -> None:
+        """Raise StoreError unless new data can reach the disk."""
+        shortage = self._shortage()
+        if shortage or self.failure is not None:
+            raise self._no_room(shortage)
+
+    def _no_room(self, shortage: str) -> StoreError:
+        hint = "Free up disk space, or raise the log storage limit (--output-bytes)."
+        return self.failure or StoreError(f"no space for run logs: {shortage}", hint=hint)
 
     def _shortage(self) -> str:
         """Return why no more log data can be stored, or "" if it can."""
@@ -244,7 +254,7 @@ class LocalLogs(HeldLogs):
         if self.failure is not None and self._live.unwritten_bytes > self._room_bytes:
             shortage = f"cannot write to disk: {self.failure}"
         if shortage and not self._logged_shortage:
-            _log.error("dropping run logs: %s", shortage)
+            _log.error("this node has no room for run logs: %s", shortage)
         elif self._logged_shortage and not shortage:
             _log.warning("this node has resumed storing run logs")
         self._logged_shortage = shortage

@@ -111,6 +111,8 @@ class Copying:
             address = self._reach.address_of(name)
             if address is None or self.copy_request != copy_request:
                 continue  # if the request changed, the next round starts at once
+            if copy_request.closed is None and self._local.is_written(self.key):
+                break  # a worker has turned to this node, so no source has more
             try:
                 if copy_request.closed is None:
                     is_whole = await self._follow(address, follow=place == 0)
@@ -257,7 +259,7 @@ class Copying:
                 if not is_begun:
                     await begin()
                     is_begun = True
-                await self._local.append(self.key, offset, data, may_drop=False)
+                await self._local.append(self.key, offset, data)
                 offset += len(data)
                 self._failures = 0
                 self._is_stuck = False

@@ -1,8 +1,11 @@
 """Streams a worker's run logs to the log stores of cluster members.
 
-The leader chooses the nodes that store a run's log. The first one that responds receives it, and
-the others copy it from there. A worker stores no logs itself, but its shims spool the whole log
-until the result is committed, so another member can take over at any time.
+The leader chooses the nodes that store a run's log. The first one that responds and has room
+receives it, and the others copy it from there. A worker stores no logs itself, but its shims spool
+the whole log until the result is committed, so another member can take over at any time.
+
+While no member has room, the log stays in the spool. Only if none has at the run's end does one of
+them store a gap.
 
 Most runs are short and print little, so the start of a new log is held back for a moment. If the
 log ends by then, one request stores it.
@@ -10,15 +13,16 @@ log ends by then, one request stores it.
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Sequence
-from contextlib import suppress
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Final, Literal, TypeVar
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import FILES_FROM, LogInfo
-from croncord.errors import CronCordError, Forbidden, Unreachable
+from croncord.errors import CronCordError, Forbidden, StoreError, Unreachable
 from croncord.node.task_set import TaskSet
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.member_link import MemberLink
@@ -39,12 +43,18 @@ HOLD_SECONDS: Final = 0.5
 HOLD_BYTES: Final = 16 * 1024
 """The start of a log is held for half a second, up to this size. That of a manual run is sent at once."""
 RETRY_SECONDS: Final = 1.0
+FULL_SECONDS: Final = 5.0
+"""How often a growing log is offered again while no member has room."""
 KEEP_SECONDS: Final = 5.0
 """Keepalive interval, so that both ends detect a lost idle connection."""
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
+
+
+class _NoRoom(StoreError):
+    """No member that responds has room."""
 
 
 class _Upload:
@@ -60,6 +70,14 @@ class _Upload:
         self.timer: asyncio.TimerHandle | None = None
         """Set while more bytes may be held."""
         self.lock = asyncio.Lock()
+        self.full: dict[str, StoreError] = {}
+        """The refusals of the members without room, by URL."""
+        self.paused_until: float | None = None
+        """Set while no member has room: the monotonic time of the next try."""
+        self.is_last_try = False
+        """Whether the run has ended during a pause."""
+        self.needs_room = True
+        """False once a gap is the only way to close the log."""
 
     def stop_holding(self) -> None:
         if self.timer is not None:
@@ -87,9 +105,13 @@ class RemoteLogs:
             upload.timer = asyncio.get_running_loop().call_later(HOLD_SECONDS, self._on_timer, key)
             return 0
         upload.stop_holding()
-        async with upload.lock:
-            upload.held = None
-            await self._begin(key, upload)
+        if upload.paused_until is not None:
+            upload.paused_until = None
+            upload.full.clear()
+        with self._pausing(key, upload):
+            async with upload.lock:
+                upload.held = None
+                await self._begin(key, upload)
         return upload.end
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
@@ -101,23 +123,47 @@ class RemoteLogs:
         if upload.timer and upload.held is not None and offset + len(frames) <= HOLD_BYTES:
             upload.held = upload.held[:offset] + frames
             return len(upload.held)
-        await self._send_held(key, upload)
-        question = AppendOutput(key=key, offset=offset, frames=frames)
-        upload.end = await self._ask(key, upload, question, int)
-        return upload.end
+        if upload.paused_until is None:
+            with self._pausing(key, upload):
+                await self._send_held(key, upload)
+                upload.end = await self._append(key, upload, offset, frames)
+                return upload.end
+        elif time.monotonic() >= upload.paused_until:
+            await self.open(key, started_at=upload.started_at)
+            if upload.paused_until is None:
+                raise OutputBehind
+        return offset + len(frames)
 
     async def close(self, key: LogKey) -> LogInfo:
         """Finalize the log on the member. Raises OutputBehind, like `append`."""
         upload = self._uploads[key]
         if upload.timer and upload.held is not None:
             upload.stop_holding()
-            whole = StoreOutput(key=key, started_at=upload.started_at, frames=upload.held)
+            whole = StoreOutput(
+                key=key, started_at=upload.started_at, frames=upload.held, needs_room=True
+            )
             # After a failure, the separate requests find another member or report the cause.
             with suppress(CronCordError):
                 upload.link = await self._link_for_whole_log(key)
                 return await self._closed(key, await upload.link.ask(whole, LogInfo))
-        await self._send_held(key, upload)
-        return await self._closed(key, await self._ask(key, upload, CloseOutput(key=key), LogInfo))
+        if upload.paused_until is None:
+            with self._pausing(key, upload):
+                await self._send_held(key, upload)
+                info = await self._ask(key, upload, CloseOutput(key=key), LogInfo)
+                return await self._closed(key, info)
+        upload.is_last_try = True
+        raise OutputBehind
+
+    @contextmanager
+    def _pausing(self, key: LogKey, upload: _Upload) -> Iterator[None]:
+        """If no member has room, leave a log in its spool for now. Artifacts fail."""
+        try:
+            yield
+        except _NoRoom:
+            if key.is_files:
+                del self._uploads[key]
+                raise
+            upload.paused_until = time.monotonic() + FULL_SECONDS
 
     async def _closed(self, key: LogKey, info: LogInfo) -> LogInfo:
         del self._uploads[key]
@@ -137,14 +183,16 @@ class RemoteLogs:
         offset: int = 0,
         stream: Literal["stdout", "stderr"] | None = None,
         follow: bool = False,  # noqa: ARG002  # of runs that have ended
-        expected_bytes: int = 0,  # noqa: ARG002  # artifacts, whose reader checks each size
+        expected_bytes: int = 0,
     ) -> AsyncIterator[LogChunk]:
         """Yield the log of another run from any member that stores it."""
         while True:
             link = self._attachment.link
             if link is None:
                 raise Unreachable("this worker cannot reach any member of the cluster")
-            question = ReadOutput(key=key, holders=tuple(holders), offset=offset)
+            question = ReadOutput(
+                key=key, holders=tuple(holders), offset=offset, expected_bytes=expected_bytes
+            )
             pieces = await link.ask(question, Pieces)
             for chunk in pieces.chunks:
                 offset = chunk.next_offset
@@ -198,49 +246,71 @@ class RemoteLogs:
                 return
             await self._begin(key, upload)
             if upload.held:
-                question = AppendOutput(key=key, offset=0, frames=upload.held)
-                upload.end = await self._ask(key, upload, question, int)
+                upload.end = await self._append(key, upload, 0, upload.held)
             upload.held = None
+
+    async def _append(self, key: LogKey, upload: _Upload, offset: int, frames: bytes) -> int:
+        question = AppendOutput(key=key, offset=offset, frames=frames, needs_room=upload.needs_room)
+        return await self._ask(key, upload, question, int)
 
     async def _ask(self, key: LogKey, upload: _Upload, question: WorkerRequest, kind: type[T]) -> T:
         while True:
             if upload.link is None or upload.link.is_closed:
-                had = upload.end
+                had, needed_room = upload.end, upload.needs_room
                 await self._begin(key, upload)
-                if upload.end < had:
+                if upload.end < had or upload.needs_room != needed_room:
                     raise OutputBehind
-            assert upload.link is not None, "it was begun"
+            link = upload.link
+            assert link is not None, "it was begun"
             try:
-                return await upload.link.ask(question, kind)
+                return await link.ask(question, kind)
             except CronCordError as error:
-                if not upload.link.is_closed:  # the store rejected the request
+                if isinstance(error, StoreError) and upload.needs_room:
+                    upload.full[link.url] = error
+                elif not link.is_closed:  # the store rejected the request
                     upload.link = None  # a retry reopens a log that was closed as lost meanwhile
                     raise
+                upload.link = None
                 log.info(
                     "sending the logs of run %s to another member: %s", key.run_id, error.message
                 )
 
     async def _begin(self, key: LogKey, upload: _Upload) -> None:
-        """Retry until a member accepts the log. Raises Forbidden."""
-        question = OpenOutput(key=key, started_at=upload.started_at)
-        while True:
-            for url in self._member_urls(key):
-                try:
-                    upload.link = await self._link_to(url)
-                    upload.end = await upload.link.ask(question, int)
-                except Forbidden:
-                    upload.link = None
-                    raise
-                except CronCordError as error:
-                    log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
-                else:
-                    return
-            await asyncio.sleep(RETRY_SECONDS)
+        """Retry until a member accepts the log. Raises Forbidden and _NoRoom."""
+        while not await self._offer(key, upload):
+            if not (upload.full and upload.needs_room):
+                await asyncio.sleep(RETRY_SECONDS)
+            elif upload.is_last_try:
+                upload.needs_room = False
+            else:
+                causes = (f"{url}: {error.message}" for url, error in upload.full.items())
+                raise _NoRoom(f"no member has room ({'; '.join(causes)})")
+
+    async def _offer(self, key: LogKey, upload: _Upload) -> bool:
+        """Offer the log to each member in turn; return whether one has accepted it."""
+        question = OpenOutput(key=key, started_at=upload.started_at, needs_room=upload.needs_room)
+        for url in self._member_urls(key):
+            if upload.needs_room and url in upload.full:
+                continue
+            try:
+                upload.link = await self._link_to(url)
+                upload.end = await upload.link.ask(question, int)
+            except Forbidden:
+                upload.link = None
+                raise
+            except CronCordError as error:
+                upload.link = None
+                if isinstance(error, StoreError):
+                    upload.full[url] = error
+                log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
+            else:
+                return True
+        return False
 
     def _member_urls(self, key: LogKey) -> list[str]:
         """Return the URLs of the log's replicas, then those of all other members."""
         state, members = self._attachment.state, self._attachment.members
-        number = key.attempt - FILES_FROM if key.attempt >= FILES_FROM else key.attempt
+        number = key.attempt - FILES_FROM if key.is_files else key.attempt
         run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
         replicas: Sequence[str] = ()
         if run is not None:

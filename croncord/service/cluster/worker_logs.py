@@ -1,11 +1,13 @@
 """A worker's requests to store, read and delete logs and artifacts."""
 
 from collections.abc import Callable
-from datetime import datetime
 from typing import Final
 
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import LogInfo
-from croncord.errors import Forbidden, Malformed
+from croncord.errors import Forbidden, Malformed, StoreError
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs
 from croncord.protocol.worker import (
     AppendOutput,
@@ -34,6 +36,7 @@ class LogRequests:
         self,
         name: str,
         *,
+        member: str,
         replica: Replica,
         logs: RunLogs,
         ended_run: FindRun,
@@ -42,6 +45,7 @@ class LogRequests:
     ) -> None:
         """Store the dependencies. All connections share `queue` and `uploads`."""
         self._name = name
+        self._member = member
         self._replica = replica
         self._logs = logs
         self._ended_run = ended_run
@@ -52,18 +56,18 @@ class LogRequests:
         """Handle a request about logs. Raises Forbidden, and Malformed for any other request."""
         match question:
             case OpenOutput():
-                return await self._open_log(question.key, question.started_at)
+                return await self._open_log(question)
             case AppendOutput():
                 await self._require(may_write, question.key)
-                return await self._logs.append(question.key, question.offset, question.frames)
+                return await self._append(question, question.offset)
             case CloseOutput():
                 async with self._queue:
                     await self._require(may_write, question.key)
                     return await self._close_log(question.key)
             case StoreOutput():
                 async with self._queue:
-                    await self._open_log(question.key, question.started_at)
-                    await self._logs.append(question.key, 0, question.frames)
+                    await self._open_log(question)
+                    await self._append(question, 0)
                     return await self._close_log(question.key)
             case DeleteOutput():
                 keys = tuple(dict.fromkeys(question.keys))
@@ -84,18 +88,36 @@ class LogRequests:
             del self._uploads[key]
             self._logs.rest(key)
 
-    async def _open_log(self, key: LogKey, started_at: datetime) -> int:
+    async def _open_log(self, question: OpenOutput | StoreOutput) -> int:
+        key = question.key
         await self._require(may_write, key)
+        if question.needs_room:
+            self._logs.require_room()
         if awaits_result(self._replica.state, key.run_id, key.attempt):
             await self._logs.reopen_recovered(key)
-        end = await self._logs.open(key, started_at=started_at)
+        end = await self._logs.open(key, started_at=question.started_at)
         self._uploads[key] = self
         return end
+
+    async def _append(self, question: AppendOutput | StoreOutput, offset: int) -> int:
+        key, frames = question.key, question.frames
+        try:
+            return await self._logs.append(key, offset, frames, needs_room=question.needs_room)
+        except StoreError:  # the worker turns to another member
+            self._uploads.pop(key, None)
+            self._logs.rest(key)
+            if key.is_files:  # unlike a log's beginning, this part is of no use
+                await self._logs.delete([key])
+            raise
 
     async def _close_log(self, key: LogKey) -> LogInfo:
         info = await self._logs.close(key)
         self._uploads.pop(key, None)
-        return info
+        state = self._replica.state
+        run = state.run(key.run_id)
+        if run is None or self._member in run.replicas or not state.has(Rule.ADDED_REPLICAS):
+            return info
+        return replace(info, added_replica=self._member)
 
     async def _require(
         self, rule: Callable[[ClusterState, str, LogKey, FindRun], bool], key: LogKey
@@ -113,7 +135,12 @@ class LogRequests:
         chunks: list[LogChunk] = []
         size = 0
         holders = tuple(dict.fromkeys(question.holders))
-        found = self._logs.read(question.key, holders=holders, offset=question.offset)
+        found = self._logs.read(
+            question.key,
+            holders=holders,
+            offset=question.offset,
+            expected_bytes=question.expected_bytes,
+        )
         async for chunk in found:
             chunks.append(chunk)
             size += len(chunk.data)

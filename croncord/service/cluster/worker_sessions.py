@@ -251,6 +251,7 @@ class ConnectedWorker:
         )
         self._logs = LogRequests(
             greeting.name,
+            member=sessions.name,
             replica=sessions.replica,
             logs=sessions.logs,
             ended_run=sessions.ended_run,

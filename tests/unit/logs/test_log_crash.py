@@ -134,7 +134,7 @@ async def test_a_copy_is_not_thinned_out_by_a_full_disk_but_refused(tmp_path, sm
     async def fill():
         nonlocal at
         for piece in noise(random.Random(3), 100):
-            at = await local.append(KEY, at, piece, may_drop=False)
+            at = await local.append(KEY, at, piece)
             await written_or_refused(local)
 
     with pytest.raises(StoreError) as refused:
@@ -150,11 +150,11 @@ async def test_a_copy_is_not_thinned_out_by_a_full_disk_but_refused(tmp_path, sm
 async def test_closing_on_a_full_disk_ends_and_keeps_what_was_durable(tmp_path, small_files):
     local = await LocalLogs.open(tmp_path, retry_seconds=0.02)
     at = await local.begin(KEY)
-    at = await local.append(KEY, at, out("durable\n"), may_drop=True)
+    at = await local.append(KEY, at, out("durable\n"), drops_as="n1")
     await local.flush()
     small_files(200_000)
     for piece in noise(random.Random(4), 40):
-        at = await local.append(KEY, at, piece, may_drop=True)
+        at = await local.append(KEY, at, piece, drops_as="n1")
     await local.close()
     small_files(resource.RLIM_INFINITY)
     async with store_at(tmp_path) as again:

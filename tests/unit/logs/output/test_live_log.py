@@ -9,7 +9,14 @@ from croncord.logs.output.counters import Tally
 from croncord.logs.output.keys import LogRow
 from croncord.logs.output.live import LiveLog
 from croncord.logs.output.live_logs import LiveLogs
-from croncord.protocol.log_frames import STDOUT, SYSTEM, decode_frames, encode_frame, encode_gap
+from croncord.protocol.log_frames import (
+    PREVIEW,
+    STDOUT,
+    SYSTEM,
+    decode_frames,
+    encode_frame,
+    encode_gap,
+)
 from tests.support.log_samples import end, numbered, out
 
 
@@ -22,7 +29,9 @@ WHY = "the disk is full"
 
 
 def remark():
-    return encode_frame(SYSTEM, b"logs are dropped from this point: the disk is full", 0)
+    return encode_frame(
+        SYSTEM, b"Output is dropped from this point: the disk is full\n", 0, PREVIEW
+    )
 
 
 A, B, C = out("a\n"), out("bb\n"), out("ccc\n")
@@ -77,7 +86,7 @@ async def test_what_was_dropped_is_counted_and_its_place_is_marked(log):
     log.feed(len(A), B + C, drop=WHY)
     log.feed(len(A + B + C), end(9), drop=WHY)
     log.finish()
-    assert log.read(0, 1000) == A + remark() + encode_gap(7, 9) + end(9)
+    assert log.read(0, 1000) == A + remark() + encode_gap(7, 9, WHY) + end(9)
     assert log.tally.final().truncated_bytes == 7
     assert log.tally.final().complete
     assert log.source_end == len(A + B + C + end(9))
@@ -88,14 +97,14 @@ async def test_the_writer_continues_at_its_own_offset_after_a_drop(log):
     log.feed(len(A), B, drop=WHY)
     assert log.taken == len(A + B)
     log.feed(len(A + B), C)
-    assert log.read(0, 1000) == A + remark() + encode_gap(3, 0) + C
+    assert log.read(0, 1000) == A + remark() + encode_gap(3, 0, WHY) + C
 
 
 async def test_what_was_dropped_last_is_marked_when_it_is_closed(log):
     log.feed(0, A)
     log.feed(len(A), B, drop=WHY)
     log.finish()
-    assert log.read(0, 1000) == A + remark() + encode_gap(3, 0)
+    assert log.read(0, 1000) == A + remark() + encode_gap(3, 0, WHY)
 
 
 async def test_a_reader_may_begin_at_any_frame_and_nowhere_else(log):

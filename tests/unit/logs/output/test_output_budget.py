@@ -46,7 +46,8 @@ async def test_beyond_its_budget_output_is_dropped_and_the_place_and_the_reason_
     assert small.dropped_bytes == info.truncated_bytes
     data = b"".join([data async for data in local_frames(small, KEY, offset=0, follow=False)])
     remark, gap = (frame for frame in decode_frames(data)[0] if frame.stream == SYSTEM)
-    assert remark.payload.startswith(b"logs are dropped from this point: run logs use ")
+    assert remark.is_preview
+    assert b"has no room for logs (run logs use " in gap.payload
     assert gap_bytes(gap) == info.truncated_bytes
 
 
@@ -63,10 +64,10 @@ async def test_copies_are_not_thinned_out_but_refused_until_there_is_room(small)
     await fill(small)
     other = a_key("other")
     await small.begin(other)
-    with pytest.raises(StoreError, match="no space for copies"):
-        await small.append(other, 0, PIECES[0], may_drop=False)
+    with pytest.raises(StoreError, match="no space for run logs"):
+        await small.append(other, 0, PIECES[0])
     small.budget._bytes_max = 100_000_000
-    assert await small.append(other, 0, PIECES[0], may_drop=False) == len(PIECES[0])
+    assert await small.append(other, 0, PIECES[0]) == len(PIECES[0])
 
 
 async def test_a_disk_that_others_have_filled_leaves_a_part_free(small, monkeypatch):

@@ -277,7 +277,7 @@ async def test_a_writer_whose_disk_lost_the_end_gets_it_from_the_others(tmp_path
         await it.stop(it.writer)
         for node in (it.one, it.two):
             await node.store.local.begin(it.key)
-            await node.store.local.append(it.key, at, LINES[at:], may_drop=False)
+            await node.store.local.append(it.key, at, LINES[at:])
         await it.lose()
         await it.one.closer.run_once()
         assert it.log.sha256 == sha256(LINES)
