@@ -33,7 +33,6 @@ from croncord.node.shim import rundir, zygote
 from croncord.node.shim.control_socket import PollLoop
 from croncord.node.shim.launch import Launched, LaunchError
 from croncord.node.shim.order import Order
-from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import IGNORED, boottime, set_subreaper, wait_for_start_time
 from croncord.node.shim.supervisor import Files, Shim, set_process_name
 from croncord.protocol.log_frames import STDERR
@@ -161,7 +160,7 @@ class ContainerShim(Shim):
         data = text.encode(errors="surrogateescape")
         # After the start, a message in stderr could split a secret that is being masked.
         if isinstance(message, list) or self._report.may_run or self._output_bytes:
-            self._capture.note(self._masked(data))
+            self._capture.note(data)
         else:
             self._capture.take(STDERR, data, is_searched=False)
         self._control.notify_listeners()
@@ -230,7 +229,7 @@ class ContainerShim(Shim):
         is_stopped = report.is_interrupted and self._signalled_ms is not None
         if not is_stopped and (cause := self._start_error()):
             self._outcome = "start_failed"
-            self._capture.note(self._masked(f"{cause}\n".encode()))
+            self._capture.note(f"{cause}\n".encode())
         elif is_stopped or self._outcome == "limit_log":
             cause = report.lost
         elif report.limit:
@@ -241,15 +240,17 @@ class ContainerShim(Shim):
         else:
             self._outcome = "exited"
         if leftover := cleanup_note(self._order, report):  # a retry replaces the run's `detail`
-            self._capture.note(self._masked(f"{leftover}\n".encode()))
+            self._capture.note(f"{leftover}\n".encode())
         notes = (cause, leftover, report.note, LOG_GAP if report.has_log_gap else "")
-        self._notes += [self._masked(it.encode()).decode(errors="replace") for it in notes if it]
+        self._notes += [
+            self._capture.masked(it.encode()).decode(errors="replace") for it in notes if it
+        ]
         self._has_children = False
 
     def _start_error(self) -> str:
         if self._report.is_start_rejected:
             return (
-                f"cannot start the container: {last_error(self._masked(self._stderr))}. "
+                f"cannot start the container: {last_error(self._capture.masked(self._stderr))}. "
                 "Check the job's working_directory, user, limits and container settings"
             )
         if self._output_bytes != len(self._stderr):
@@ -279,10 +280,6 @@ class ContainerShim(Shim):
             return ""
         cause = failure[1].decode(errors="replace")
         return f"cannot start {program!r} in the image {self._spec['image']}: {cause}. {advice}"
-
-    def _masked(self, data: bytes) -> bytes:
-        mask = Mask(self._secrets)
-        return mask.feed(data) + mask.end()
 
     def _exit_fields(self) -> dict[str, Any]:
         # The runtime keeps no usage figures of an exited container.

@@ -35,6 +35,7 @@ class Capture:
         """`spool` is an open descriptor. The host's credentials are masked too."""
         self._spool = spool
         self._order = order
+        self._secrets = secrets
         self._writer = SpoolWriter(spool, order)
         self._masks: dict[int, LogMask] = {}
         self._search: LogSearch | None = None
@@ -86,9 +87,16 @@ class Capture:
             self._keep(stream, self._masks[stream].feed(data), is_searched=is_searched)
 
     def note(self, message: bytes) -> None:
-        """Log a message of the node, which the caller has masked."""
+        """Log a message of the node."""
         with self._guard(self._give_up):
-            self._writer.note(message)
+            self._writer.note(self.masked(message))
+
+    def masked(self, message: bytes) -> bytes:
+        """Return a whole message without the secrets, or nothing if that fails."""
+        with self._guard(self._give_up):
+            mask = log_mask(self._secrets, ())
+            return mask.feed(message) + mask.end()
+        return b""
 
     def mark_gap(self, cause: str) -> None:
         """Mark that some output has not reached the pipes."""

@@ -10,9 +10,12 @@ from croncord.domain.notifications.model import LateResult, Notification, Proble
 from croncord.domain.notifications.text import CUT_MARK, headline, link_to, payload, text
 from croncord.features.notifications.channels.context import base_url, job_facts, with_output
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
+from croncord.protocol.log_frames import PREVIEW, SYSTEM, encode_frame, encode_gap
+from croncord.protocol.ports import LogKey
 from croncord.service import Caller
 from croncord.state.notifications.outbox import post, problem_start
 from tests.support.backend.services import ADMIN
+from tests.support.log_samples import out
 
 AT = datetime(2027, 7, 1, 12, tzinfo=UTC)
 MAIL = {"kind": "email", "to": ["ops@example.com"], "make_default": True}
@@ -65,6 +68,18 @@ async def test_email_gets_more_output_than_the_state_holds(backend, printed, exp
     (delivery,) = await outputs(backend, printed, on=["output"])
     assert len(delivery.notice.excerpt) <= 1000
     assert await sent_output(backend, delivery) == expected.rstrip()
+
+
+async def test_sent_output_marks_a_gap_and_has_no_previews(backend, monkeypatch):
+    async def write_cut_log(run_id, _data):
+        preview = encode_frame(SYSTEM, b"Latest lines:\npay 2\n", 0, PREVIEW)
+        frames = out("pay 1") + preview + encode_gap(9, 0) + out("0 EUR\npay 2\n")
+        await backend.logs.append(LogKey(run_id, 1), 0, frames)
+
+    monkeypatch.setattr(backend, "write", write_cut_log)
+    (delivery,) = await outputs(backend, "a line\n" * 50, on=["output"])
+    expected = "pay 1\n[9 bytes of output are left out here]\n0 EUR\npay 2"
+    assert await sent_output(backend, delivery) == expected
 
 
 @pytest.mark.parametrize("missing", [{"run_id": "unknown"}, {"attempt": 7}])

@@ -8,10 +8,12 @@ import signal
 import psutil
 import pytest
 
+from croncord.node.process import launcher
 from croncord.node.shim import rundir
 from tests.plugins.selection import sweep
 from tests.support import printed_output as printed
 from tests.support.log_samples import text_of
+from tests.support.prerequisites import needs_compiled_shim
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.heavy
@@ -71,3 +73,27 @@ async def test_a_shim_that_runs_out_of_memory_while_masking_lets_the_script_fini
     text = text_of(bench.logs.frames(key))
     assert b"[output is missing here: capturing the log failed" in text.splitlines()[-1]
     assert printed.PASSWORD.encode() not in text
+
+
+@pytest.fixture
+def removable_python(tmp_path, monkeypatch):
+    link = tmp_path / "python"
+    link.symlink_to(launcher.BASE_PYTHON)
+    monkeypatch.setattr(launcher, "BASE_PYTHON", str(link))
+    return link
+
+
+@needs_compiled_shim
+@pytest.mark.parametrize("watcher", ["compiled"])
+async def test_a_long_log_does_not_block_its_script_after_python_was_removed(
+    removable_python, bench
+):
+    gate = bench.gate()
+    key = await bench.launch(f"echo ready; {gate}; seq 100000", log_bytes=1024)
+    await bench.logs.until_output(key, b"ready")
+    removable_python.unlink()
+    gate.open()
+    end = await bench.runner.wait(key)
+    assert (end.outcome, end.exit_code) == ("exited", 0)
+    last = text_of(bench.logs.frames(key)).splitlines()[-1]
+    assert last.startswith(b"[output is missing here: the node could not start Python")
