@@ -184,17 +184,18 @@ class Output:
 async def _without_superseded(
     chunks: AsyncGenerator[LogChunk, None],
 ) -> AsyncGenerator[LogChunk, None]:
-    """Omit the previews that output follows."""
-    undecided: list[LogChunk] = []
+    """Omit the previews that output or a newer preview follows."""
+    undecided: list[LogChunk] = []  # a preview, and the messages after it
     async with aclosing(chunks):
         async for chunk in chunks:
-            if chunk.is_preview or (undecided and chunk.stream == "system"):
+            if undecided and (chunk.is_preview or chunk.stream != "system"):
+                for message in undecided[1:]:
+                    yield message
+                undecided = []
+            if undecided or chunk.is_preview:
                 undecided.append(chunk)
-                continue
-            for kept in (it for it in undecided if not it.is_preview):
-                yield kept
-            undecided = []
-            yield chunk
+            else:
+                yield chunk
     for chunk in undecided:
         yield chunk
 

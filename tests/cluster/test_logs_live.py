@@ -58,11 +58,14 @@ def test_the_cut_middle_is_glimpsed_live_and_looks_the_same_later_on_every_node(
     run_id = fleet["n1"].post("/api/v1/jobs/endless/run", {})["id"]
     fleet.wait_run(run_id, "running")
 
+    seen = set()
+
     def has_glimpses():
         shown = events(open_events(fleet["n2"], run_id))
         found = [text for stream, text in shown if stream == "system" and "Latest lines" in text]
         # One may fall between the x and their line.
-        return len(found) >= 3 and any("line " in it for it in found)
+        seen.update(found)
+        return len(seen) >= 3 and any("line " in it for it in seen)
 
     with ThreadPoolExecutor() as pool, ExitStack() as at_last:
         at_last.callback(gate.open)

@@ -1,4 +1,4 @@
-"""`croncord run logs`: print the logs of a run to standard output, byte for byte."""
+"""`croncord run logs`: print the logs of a run to standard output, byte for byte apart from gaps."""
 
 import argparse
 from contextlib import aclosing
@@ -23,7 +23,7 @@ def add_verb_log(verbs: Verbs[Any], noun: str, example: str) -> None:
         verbs,
         "logs",
         connected(show_log),
-        "print the logs (stdout and stderr) of a run, unmodified",
+        "print the logs (stdout and stderr) of a run",
         example=(
             f"croncord {noun} logs {example} > backup.out\ncroncord {noun} logs -f --tail 20 backup"
         ),
@@ -86,6 +86,7 @@ async def _copy(client: Transport, query: LogQuery) -> None:
 
 def _show(piece: Piece) -> None:
     if piece.is_message:
-        note(f"note: {fmt.printable(piece.data.decode(errors='replace').strip())}")
+        for line in piece.data.decode(errors="replace").strip().split("\n"):
+            note(f"note: {fmt.printable(line)}")
     else:
         print_bytes(piece.data)

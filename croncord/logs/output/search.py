@@ -118,13 +118,7 @@ class LocalSearch:
                 text += reader.read(data)
                 end = text.rfind(b"\n") + 1
                 if not end and len(text) >= LINE_BYTES_MAX:
-                    overwritten = text.rfind(b"\r", 0, len(text) - DRAWN_BYTES)
-                    if overwritten > 0:
-                        is_match = bool(await matcher(text[:overwritten]))
-                        lines.skip(overwritten, is_match=is_match)
-                        text = text[overwritten:]
-                    else:
-                        end = cut_before(text, len(text))
+                    text = lines.skip(text, is_match=bool(await matcher(text)))
                 if end:
                     lines.add(text[:end], await matcher(text[:end]))
                     text = text[end:]
@@ -177,16 +171,32 @@ class _Lines:
         """The last lines of the previous part."""
         self._short: list[int] = []
         """Indexes of the hits that still need trailing context from the next part."""
+        self._beginning = b""
+        """Of the line that is being skipped."""
         self._skipped = 0
         self._is_skipped_match = False
 
-    def skip(self, size: int, *, is_match: bool) -> None:
-        """Pass over earlier states of a progress bar, so that the whole bar is one hit."""
+    def skip(self, text: bytes, *, is_match: bool) -> bytes:
+        """Pass over a part of a long line, so that the line is one hit. Return the rest to keep."""
+        size = text.rfind(b"\r", 0, len(text) - DRAWN_BYTES)
+        if size > 0:  # a progress bar, which is shown in its last state
+            self._beginning = b""
+        else:
+            size = cut_before(text, len(text) - DRAWN_BYTES)
+            self._beginning = self._beginning or text[: cut_before(text, SHOWN_BYTES)]
         self._skipped += size
         self._is_skipped_match |= is_match
+        return text[size:]
 
     def add(self, text: bytes, starts: list[int]) -> None:
         """Process the next part of the log, given the start offsets of its matching lines."""
+        if self._beginning:  # it stands for the long line that ends here
+            _, newline, rest = text.partition(b"\n")
+            shorter = self._beginning + newline + rest
+            removed = len(text) - len(shorter)
+            text, self._beginning = shorter, b""
+            starts = [start - removed if start else 0 for start in starts]
+            self._skipped += removed
         self._complete(text)
         line = self._line
         counted = 0

@@ -30,7 +30,7 @@ keeps its children and open files (see `shim/takeover.py`), so an orderly kill i
 
 #include "shim.h"
 
-enum { LISTENERS = 8, RESULT_BYTES = 16 * 1024, HEADER_BYTES = 8, PAYLOAD_BYTES = 65535 };
+enum { LISTENERS = 8, RESULT_BYTES = 16 * 1024, HEADER_BYTES = 8, PAYLOAD_BYTES = 65535, PIPE_BYTES = 65536 };
 enum { STDOUT = 1, STDERR = 2, END = 9 };
 
 static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0;
@@ -133,24 +133,29 @@ static void notify_listeners(void) {
     }
 }
 
-/* Read the available data, up to one frame. */
+/* Empty the pipe. If a read took only a part of a write, the other stream would get between its parts. */
 static void read_pipe(int index) {
-    static char frame[HEADER_BYTES + PAYLOAD_BYTES];
-    int available = 0, stream = index == 0 ? STDOUT : STDERR;
-    bool is_head_full = run.bytes_left == 0 && ioctl(run.pipes[index], FIONREAD, &available) == 0 && available > 0;
+    static char frame[HEADER_BYTES + PIPE_BYTES];
+    int available = PIPE_BYTES, stream = index == 0 ? STDOUT : STDERR;
+    if (run.bytes_left < PIPE_BYTES) ioctl(run.pipes[index], FIONREAD, &available);
+    bool is_head_full = available > run.bytes_left;
     if (is_head_full && !run.missing) hand_over();
     bool is_discarding = is_head_full || run.missing; /* a handover has failed, and the script must not block */
-    size_t limit = run.bytes_left < PAYLOAD_BYTES && !is_discarding ? (size_t)run.bytes_left : PAYLOAD_BYTES;
-    ssize_t length = read(run.pipes[index], frame + HEADER_BYTES, limit);
+    ssize_t length = read(run.pipes[index], frame + HEADER_BYTES, is_discarding ? PIPE_BYTES : (size_t)available);
     if (length > 0 && is_discarding) {
         run.missing += length;
     } else if (length > 0) {
         run.open_lines = frame[HEADER_BYTES + length - 1] == '\n' ? run.open_lines & ~stream : run.open_lines | stream;
-        append(stream, frame, (size_t)length);
-        if (run.missing) hand_over();
+        size_t first = length > PAYLOAD_BYTES ? PAYLOAD_BYTES : (size_t)length, rest = (size_t)length - first;
+        append(stream, frame, first);
+        if (run.missing)
+            run.missing += (long long)rest;
+        else if (rest)
+            append(stream, frame + first, rest);
         run.bytes_left -= length;
+        if (run.missing) hand_over();
         notify_listeners();
-    } else if (length == 0 && (limit > 0 || available == 0)) {
+    } else if (length == 0) {
         close(run.pipes[index]);
         run.pipes[index] = -1;
     }

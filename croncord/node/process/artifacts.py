@@ -293,21 +293,21 @@ def _pack(directory: Path, order: Order) -> dict[str, Any]:
         "count": len(packer.files),
         "bytes": packer.bytes,
         "left_out": count,
-        "told": _omitted_message(left_out, count),
+        "told": _omitted_message(left_out, count, has_secrets=order.get("has_secrets", False)),
         "is_lost": bool(with_content),
     }
     rundir.write_json(str(directory), rundir.PACKED, packed)
     return packed
 
 
-def _omitted_message(left_out: list[LeftOutFile], count: int) -> str:
+def _omitted_message(left_out: list[LeftOutFile], count: int, *, has_secrets: bool) -> str:
     """Return the run record's message about omitted artifacts."""
     if not count:
         return ""
-    named = "; ".join(
-        f"{json.dumps(file.name[:100], ensure_ascii=False)}: {file.reason}"
-        for file in left_out[:NAMED_IN_RECORD_MAX]
-    )
+    first = left_out[:NAMED_IN_RECORD_MAX]
+    causes = [f"{json.dumps(it.name[:100], ensure_ascii=False)}: {it.reason}" for it in first]
+    if has_secrets:  # a name can contain one, and alerts quote this message
+        causes = [*dict.fromkeys(it.reason for it in first)]
     more = f" and {count - NAMED_IN_RECORD_MAX} more" if count > NAMED_IN_RECORD_MAX else ""
     files = "1 artifact was" if count == 1 else f"{count} artifacts were"
-    return f"{files} not stored ({named}{more})"
+    return f"{files} not stored ({'; '.join(causes)}{more})"

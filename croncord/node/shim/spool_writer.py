@@ -44,6 +44,8 @@ class SpoolWriter:
         self.printed_bytes = 0
         self._open_lines: set[int] = set()
         """The streams that are in the middle of a line."""
+        self._cut_lines: set[int] = set()
+        """The streams whose current line has lost its start to a full disk."""
         self._tail: Tail | None = None
         self._previews = LogPreviews()
         self._unmarked = 0
@@ -59,7 +61,7 @@ class SpoolWriter:
         """Resume an existing spool of `size` bytes, with `room` bytes of the head left."""
         self._started = started
         self._size = size
-        self.printed_bytes = self._head_bytes - room + missing
+        self.printed_bytes = self._head_bytes - room
         self._open_lines = set(open_lines)
         self._miss(missing, self._disk_fault)
 
@@ -104,9 +106,11 @@ class SpoolWriter:
         if tail is not None:
             dropped, frames = tail.cut(self._line_bytes)
             self._miss(dropped, self._disk_fault if tail.has_failed else "")
+            if dropped:  # the tail begins with whole lines
+                self._cut_lines.clear()
             for frame in frames:
                 self._keep(frame.stream, frame.payload, frame.milliseconds)
-        if not self._mark_gap():
+        if not self._append_after_gap(b""):
             self.unwritten_marker = gap_marker(self._unmarked, self._cause or self._disk_fault)
 
     def mark_unknown_gap(self, cause: str) -> None:
@@ -159,8 +163,16 @@ class SpoolWriter:
         self._previews.note(data, time.monotonic())
 
     def _keep(self, stream: int, data: bytes, milliseconds: int) -> None:
-        if not (self._mark_gap() and self._append(encode_frame(stream, data, milliseconds))):
+        """Write output, after the marker that is owed. One write keeps a full disk to one marker."""
+        if stream in self._cut_lines and self._unmarked:
+            line_rest = data.find(b"\n", 0, self._line_bytes) + 1
+            self._miss(line_rest, self._disk_fault)
+            data = data[line_rest:]
+        self._cut_lines.discard(stream)
+        if data and not self._append_after_gap(encode_frame(stream, data, milliseconds)):
             self._miss(len(data), self._disk_fault)
+            if not data.endswith(b"\n"):
+                self._cut_lines.add(stream)
 
     def _miss(self, count: int, cause: str) -> None:
         if count:
@@ -168,11 +180,10 @@ class SpoolWriter:
             self.dropped_bytes += count
             self._cause = self._cause or cause
 
-    def _mark_gap(self) -> bool:
-        """Write the gap frame that is owed, if any; return False if the disk rejects it."""
-        if not self._unmarked:
-            return True
-        if not self._append(encode_gap(self._unmarked, self._milliseconds, self._cause)):
+    def _append_after_gap(self, frame: bytes) -> bool:
+        if self._unmarked:
+            frame = encode_gap(self._unmarked, self._milliseconds, self._cause) + frame
+        if not self._append(frame):
             return False
         self._unmarked, self._cause = 0, ""
         return True
@@ -191,6 +202,6 @@ class SpoolWriter:
 
 
 def _pieces(data: bytes) -> Iterator[bytes]:
-    """Split data that a mask has grown beyond one frame."""
+    """Split data into frames: a full pipe has one byte more, and a mask can add any number."""
     for at in range(0, len(data), PAYLOAD_BYTES_MAX):
         yield data[at : at + PAYLOAD_BYTES_MAX]

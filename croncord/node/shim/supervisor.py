@@ -41,8 +41,8 @@ DRAIN_SECONDS: Final = 2.0
 
 _READY_SECONDS = 0.1
 """Lead time for preparing the script's process, which is slow on some kernels."""
-_PIPE_BYTES = 65_535
-_LAST_FRAMES = 17  # a pipe holds at most 1 MiB
+_PIPE_BYTES = 65_536  # all of it, or the other stream could get between the parts of a write
+_LAST_READS = 17  # a pipe holds at most 1 MiB
 _NAMED_LEFTOVERS = 10
 # The result has to fit into its reserved room and into one frame.
 _NAMED_SURVIVORS = 100
@@ -283,7 +283,7 @@ class Shim:
         self._loop.add(pipe, functools.partial(self._read, pipe))
 
     def _read(self, pipe: int) -> bool:
-        """Read up to one frame from the pipe, and return False at end of file."""
+        """Read what the pipe holds, and return False at end of file."""
         data = os.read(pipe, _PIPE_BYTES)
         if data:
             self._take(self._pipes[pipe], data)
@@ -304,7 +304,7 @@ class Shim:
         for pipe in list(self._pipes):
             os.set_blocking(pipe, False)
             with contextlib.suppress(BlockingIOError):
-                for _ in range(_LAST_FRAMES):
+                for _ in range(_LAST_READS):
                     if not self._read(pipe):
                         break
 

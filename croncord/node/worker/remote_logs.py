@@ -283,7 +283,8 @@ class RemoteLogs:
             elif upload.is_last_try:
                 upload.needs_room = False
             else:
-                causes = (f"{url}: {error.message}" for url, error in upload.full.items())
+                names = {url: name for name, url in self._attachment.members.items()}
+                causes = (f"{names.get(url, url)}: {it.message}" for url, it in upload.full.items())
                 raise _NoRoom(f"no member has room ({'; '.join(causes)})")
 
     async def _offer(self, key: LogKey, upload: _Upload) -> bool:

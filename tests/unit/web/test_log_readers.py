@@ -96,6 +96,7 @@ async def test_the_page_shows_the_text_with_its_line_numbers(pages, name):
     lines = text.splitlines()
     assert rows(page) == [(str(number), line) for number, line in enumerate(lines, 1)]
     assert ("Match 1 of 1 " in page, "Latest lines" in page) == (True, False)
+    assert ("only the stored part" in page) == (GAP in text)
     for number, line in enumerate(lines, 1):
         page = await pages.text(f"/runs/{run}?at={text.index(line)}")
         assert re.findall(r'hit"><a id=L(\d+)', page) == [str(number)]
@@ -109,6 +110,28 @@ def test_the_cli_prints_the_text(croncord, node, name):
     assert croncord("run", "logs", run) == (0, text, "")
     assert croncord("run", "logs", "--tail", "2", run)[1] == "".join(text.splitlines(True)[-2:])
     assert ("1 cut log" in croncord("run", "search", "dropped")[2]) == (GAP in text)
+
+
+def test_the_cli_prints_the_latest_preview_of_a_running_log(croncord, node):
+    newer = encode_frame(SYSTEM, b"Latest lines:\npay 3\n", 0, PREVIEW)
+    run = node.do(store(node.backend, out("pay 1\n"), PREVIEWS, newer, is_finished=False))
+    assert croncord("run", "logs", run) == (0, "pay 1\n", "note: Latest lines:\nnote: pay 3\n")
+
+
+async def test_the_search_finds_a_very_long_line_once_and_with_its_true_context(api):
+    long = [out("x" * 60_000)] * 40
+    run = await store(
+        api.backend, out("first\nlong "), *long, out("NEE"), out("DLE"), *long, out("\nlast\n")
+    )
+    for text in ("NEEDLE", "xxx"):
+        (hit,) = (await (await api.ask("GET", f"/api/v1/logs/search?q={text}&run={run}")).json())[
+            "items"
+        ]
+        assert (hit["line"], hit["offset"], hit["text"][:7]) == (2, 6, "long xx")
+        assert (hit["before"], hit["after"]) == (["first"], ["last"])
+    (hit,) = (await (await api.ask("GET", "/api/v1/logs/search?q=last")).json())["items"]
+    assert (hit["line"], hit["offset"]) == (3, 6 + 5 + 80 * 60_000 + 7)
+    assert [it[:6] for it in hit["before"]] == ["first", "long x"]
 
 
 async def test_a_running_log_shows_its_latest_preview_without_numbers(pages):

@@ -90,6 +90,7 @@ class OutputLines:
         """Number of rows emitted by this reader."""
         self._split_streams = {_LETTERS[it] for it in match[5] or ""} if match else set()
         self._preview = b""
+        self._has_gap = False
         self._shown_offset = int(match[4]) if match and match[4] else 0
         emitted = re.findall(r"([oey])(\d+)", match[2]) if match else []
         self._emitted = dict.fromkeys(_LETTERS.values(), 0)
@@ -135,6 +136,11 @@ class OutputLines:
         """Whether `unfinished` is still older than what was shown before the reader resumed."""
         return self._next.offset < self._shown_offset
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether output is missing or held back in what was read."""
+        return self._has_gap or bool(self._preview)
+
     def feed(self, chunk: LogChunk) -> None:
         """Add a chunk. `take` must have consumed the previous one."""
         name = chunk.stream
@@ -154,6 +160,7 @@ class OutputLines:
             if name not in self._rest:
                 self._emitted[name] = max(self._emitted[name], self._next.fed[name] + self._used)
         if chunk.is_gap:
+            self._has_gap = True
             self._cut_streams = {"stdout", "stderr"}
 
     def take(self, limit: int) -> list[Line]:

@@ -33,6 +33,7 @@ class Find(NamedTuple):
     """Number of the match that is shown, from 1, or 0 if there is none."""
     line: int
     row: int
+    is_cut: bool
 
 
 async def read_rows(
@@ -72,7 +73,8 @@ async def find_text(output: Output, text: str, hit: int) -> Find:
     """Count the rows that contain the text, ignoring case, and find the one to show."""
     needle = text.casefold()
     found: list[tuple[int, int]] = []
-    rows = _rows_to_examine(output, OutputLines(), lambda it: needle in it.casefold())
+    reader = OutputLines()
+    rows = _rows_to_examine(output, reader, lambda it: needle in it.casefold())
     async with aclosing(rows):
         async for line in rows:
             if needle in line.text.casefold():
@@ -81,7 +83,7 @@ async def find_text(output: Output, text: str, hit: int) -> Find:
                 break
     at = min(hit, len(found))
     number, row = found[at - 1] if at else (0, 0)
-    return Find(len(found), len(found) == HITS_MAX, at, number, row)
+    return Find(len(found), len(found) == HITS_MAX, at, number, row, reader.is_cut)
 
 
 async def error_row(output: Output) -> int:

@@ -330,3 +330,11 @@ async def test_a_failing_store_is_a_fault_of_the_run(memory_logs, tmp_path, monk
     monkeypatch.setattr(memory_logs, "open", refuse)
     kept = await keep(memory_logs, KEY, run_directory(tmp_path / "run", {"a": b"1"}))
     assert kept.fault.error == "could not store the run's artifacts: no member has room"
+
+
+@pytest.mark.heavy
+async def test_the_error_of_a_run_with_secrets_quotes_no_file_name(bench):
+    script = 'seq 999 > "$CRONCORD_FILES/$KEY"'
+    _, end = await bench.run(script, files_bytes=1024, secrets={"KEY": "s3cr3t-value"})
+    assert "limits.files_bytes" in end.fault.error
+    assert "s3cr3t" not in end.fault.error + end.detail

@@ -2,6 +2,7 @@
 
 import os
 import random
+import re
 import resource
 import signal
 
@@ -36,6 +37,31 @@ async def test_each_shim_stores_the_reference_log(bench, tmp_path, seed):
     key, end = await bench.run(script, log_bytes=limit)
     assert (end.outcome, end.exit_code) == ("exited", 0)
     assert text_of(bench.logs.frames(key)) == printed.stored_text(data, limit)
+
+
+@pytest.mark.parametrize("limit", [4096, 1500])
+async def test_lines_of_two_streams_stay_whole_at_half_of_the_limit(bench, limit):
+    script = 'for i in $(seq 170); do echo "out $i end"; echo "err $i end" >&2; done'
+    key, _ = await bench.run(script, log_bytes=limit)
+    lines = text_of(bench.logs.frames(key)).decode().splitlines()
+    others = [it for it in lines if not re.fullmatch(r"(out|err) \d+ end", it)]
+    assert [it.partition(" ")[2] for it in others] == (
+        ["bytes of output are left out here]"] if limit == 1500 else []
+    )
+
+
+async def test_the_other_stream_does_not_get_into_the_last_line_of_a_full_pipe(bench, tmp_path):
+    gate, full = bench.gate(), tmp_path / "full"
+    script = f"echo ready; {gate}; seq -f %015g 4096; echo error >&2; touch {full}"
+    key = await bench.launch(script)
+    await bench.logs.until_output(key, b"ready")
+    shim = shim_of(bench)
+    shim.suspend()
+    gate.open()
+    await eventually(full.exists, "the script to fill its pipe")
+    shim.resume()
+    await bench.runner.wait(key)
+    assert b"error" in text_of(bench.logs.frames(key)).splitlines()
 
 
 async def test_a_line_that_a_gap_cuts_is_neither_the_error_nor_a_metric(bench):

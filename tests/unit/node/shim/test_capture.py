@@ -89,7 +89,7 @@ MASKS = {
 
 def reads(rng, data):
     """Split data as a pipe might, often into reads of the full size."""
-    sizes = rng.choice([[PAYLOAD_BYTES_MAX], [4096], [1, 2, 7, 300, 5000, PAYLOAD_BYTES_MAX]])
+    sizes = rng.choice([[PAYLOAD_BYTES_MAX + 1], [4096], [1, 2, 7, 300, 5000, PAYLOAD_BYTES_MAX]])
     at = 0
     while at < len(data):
         yield data[at : (at := at + rng.choice(sizes))]
@@ -173,6 +173,17 @@ def test_what_the_disk_rejects_is_marked_where_it_is_missing(spool):
     end(capture)
     marker = b"[57 bytes of output are left out here: %b]\n" % DISK
     assert text_of(frames_of(spool)) == b"before\n" + marker + b"after"
+
+
+def test_a_full_disk_gives_one_marker_and_the_log_goes_on_with_a_whole_line(spool):
+    capture = Capture(spool, order(2**20))
+    with file_size_limit(500):
+        for _ in range(5):
+            capture.take(STDOUT, b"line\n" * 200 + b"half")
+    capture.take(STDOUT, b" a line\nnext\n")
+    end(capture)
+    marker = b"[5028 bytes of output are left out here: %b]\n" % DISK
+    assert text_of(frames_of(spool)) == marker + b"next\n"
 
 
 def test_a_marker_that_the_disk_rejects_is_left_to_the_daemon(spool):
