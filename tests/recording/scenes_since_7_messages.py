@@ -43,6 +43,7 @@ def only_an_idle_teams_channel_gets_a_message() -> Scene:
 def an_acknowledgment_without_a_stored_cause_outlasts_an_equal_failure() -> Scene:
     cluster = Scene(*(node(name, version="0.7.0", level=7) for name in ("n1", "n2", "n3")))
     cluster.state.level = 5
+    cluster.begin_with()
     job = cluster.job("load", expect_within_seconds=7 * DAY)
     cluster.do(AcknowledgeFailure, job_id=job.id, run_id=fail(cluster, job, "a").id)
     cluster.do(RaiseLevel, level=7)
