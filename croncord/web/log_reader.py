@@ -109,7 +109,7 @@ class Output:
             async for chunk in chunks:
                 if chunk.is_text:
                     data = text.add(chunk.data, is_marker=chunk.is_gap)
-                    yield msgspec.structs.replace(chunk, data=data)
+                    yield msgspec.structs.replace(chunk, data=data) if chunk.is_gap else chunk
                 elif system:
                     yield chunk
 

@@ -8,7 +8,7 @@ application shuts down.
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
@@ -52,9 +52,12 @@ def _nothing() -> None:
 
 
 async def send_events(
-    request: web.Request, events: AsyncIterator[Event], *, check: Callable[[], None] = _nothing
+    request: web.Request,
+    events: AsyncIterator[Event | bytes],
+    *,
+    check: Callable[[], None] = _nothing,
 ) -> web.StreamResponse:
-    """Stream server-sent events, with a keep-alive comment every 15 seconds.
+    """Stream server-sent events, with a keep-alive comment every 15 seconds. Bytes are encoded events.
 
     An error ends the stream with a `problem` event. `check` is an additional permission check that
     raises if the caller may no longer read.
@@ -70,7 +73,8 @@ async def send_events(
                 async for event in source:
                     auth.confirm(request)
                     check()
-                    await _write(response, _PING if event is None else event.encode())
+                    data = event.encode() if isinstance(event, Event) else event
+                    await _write(response, data or _PING)
         except CronCordError as error:
             problem_json = msgspec.json.encode(problem_of(error)).decode()
             await _write(response, Event(problem_json, "problem").encode())
@@ -101,6 +105,24 @@ async def send_bytes(
             _log.warning("the response to %s was interrupted: %s", request.path, error.message)
             _abort(request)
     return response
+
+
+async def in_blocks(pieces: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    """Join small pieces that are not live, because each write has a high fixed cost."""
+    block = bytearray()
+    try:
+        async with aclosing(pieces):
+            async for piece in pieces:
+                block += piece
+                if len(block) >= _BUFFER_BYTES:
+                    yield bytes(block)
+                    block.clear()
+    except CronCordError:
+        if block:  # the client gets all that precedes the error
+            yield bytes(block)
+        raise
+    if block:
+        yield bytes(block)
 
 
 @asynccontextmanager

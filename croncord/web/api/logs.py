@@ -12,7 +12,7 @@ from croncord.operations.runs import GET_LOG, LogQuery
 from croncord.protocol.ports import LogChunk
 from croncord.web.api.endpoint import Call, handles
 from croncord.web.log_reader import Output, count_lines, without_first_lines
-from croncord.web.stream import Event, send_bytes, send_events
+from croncord.web.stream import Event, in_blocks, send_bytes, send_events
 
 _DIGITS_MAX = 16
 
@@ -58,7 +58,10 @@ async def _raw(call: Call[LogQuery], output: Output) -> web.StreamResponse:
         chunks = without_first_lines(output.chunks(offset, follow=query.follow), extra)
     else:
         chunks = output.chunks(follow=query.follow)
-    async with aclosing(_cut(chunks, query.offset, query.limit)) as pieces:
+    pieces = _cut(chunks, query.offset, query.limit)
+    if not (query.follow and output.is_open):
+        pieces = in_blocks(pieces)
+    async with aclosing(pieces):
         if query.follow:
             return await send_bytes(call.request, response, pieces, check=output.check)
         prefetched = await prefetch_first(pieces)
@@ -110,24 +113,26 @@ async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:
     elif call.input.tail is not None:
         start, extra = await _tail(output, call.input.tail)
     events = _output_events(output, start, extra, follow=call.input.follow)
+    if not (call.input.follow and output.is_open):
+        events = in_blocks(events)
     return await send_events(call.request, events, check=output.check)
 
 
 async def _output_events(
     output: Output, offset: int, extra_lines: int, *, follow: bool
-) -> AsyncIterator[Event]:
+) -> AsyncGenerator[bytes, None]:
     stored = output.chunks(offset, follow=follow, system=True)
     async with aclosing(without_first_lines(stored, extra_lines)) as chunks:
         async for chunk in chunks:
             offset = chunk.next_offset
-            yield Event(msgspec.json.encode(_chunk(chunk)).decode(), "output", str(offset))
+            yield Event(msgspec.json.encode(_chunk(chunk)).decode(), "output", str(offset)).encode()
     end = {
         "complete": output.is_complete,
         "state": output.run.state,
         "attempt": output.key.attempt,
         "offset": offset,
     }
-    yield Event(msgspec.json.encode(end).decode(), "end", str(offset))
+    yield Event(msgspec.json.encode(end).decode(), "end", str(offset)).encode()
 
 
 def _chunk(chunk: LogChunk) -> dict[str, str | int]:
