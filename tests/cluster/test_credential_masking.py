@@ -128,6 +128,18 @@ echo ::output count=12; echo ::output db=backup; echo ::item part-1; echo ::item
         assert not files_with(HOST_TOKEN, node.data_dir)
 
 
+def test_a_password_of_the_host_does_not_end_a_script_that_prints_quickly(tmp_path):
+    # Many reads end with what may begin the password, which the mask adds to the next read.
+    script = f"seq 300000 | sed 's/$/ back/' | tr '\\n' , >{tmp_path}/dump; cat {tmp_path}/dump; echo done"
+    with host_and_node(tmp_path) as node:
+        node.post(f"{API}/jobs", {"name": "dump", "script": script, "run_like": "cron"})
+        ended = run(node, "dump")
+        assert (ended["state"], ended["log"]["bytes"]) == (
+            "succeeded",
+            (tmp_path / "dump").stat().st_size + 5,
+        )
+
+
 def test_passwords_of_a_crontab_reach_no_channel_or_problem_list(tmp_path):
     with http_sink() as sink, host_and_node(tmp_path) as node:
         add_channels(node, sink)

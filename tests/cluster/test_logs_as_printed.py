@@ -65,7 +65,8 @@ def log_of(node, run):
 def test_fast_output_with_secrets_is_stored_whole_and_masked(fleet, tmp_path, place):
     secrets = [printed.PASSWORD, printed.TOKEN, printed.KEY]
     data = printed.varied(random.Random(1), 12_000_000, secrets)
-    (tmp_path / "data").write_bytes(data.raw)
+    plain = b"0123456\n" * 20_000
+    (tmp_path / "data").write_bytes(plain + data.raw)
     gate = Gate(tmp_path / "gate")
     # "rows" ends with the password's first letter, and the next read is a full pipe.
     script = f"printf rows; {gate.wait}; cat {tmp_path}/data; echo the work is done"
@@ -73,7 +74,7 @@ def test_fast_output_with_secrets_is_stored_whole_and_masked(fleet, tmp_path, pl
     wait_for(lambda: log_of(fleet["n1"], run) == b"row", what="the held-back letter")
     gate.open()
     assert fleet.wait_run(run)["state"] == "succeeded"
-    expected = b"rows" + data.masked + b"the work is done\n"
+    expected = b"rows" + plain + data.masked + b"the work is done\n"
     assert all(log_of(node, run) == expected for node in fleet.nodes)
     events = fleet["n3"].call("GET", f"{API}/runs/{run}/log", Accept="text/event-stream").body
     assert b'"stream":"system"' not in events

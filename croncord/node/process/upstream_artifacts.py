@@ -58,7 +58,7 @@ def _tagged(name: str, tag: str) -> str:
 
 
 def _omitted(run: Run, listing: Listing) -> str:
-    """Describe the run's non-empty artifacts that were not stored."""
+    """Describe the artifacts that were not stored, for `CRONCORD_MISSING_INPUTS`."""
     if run.files.left_out and not listing.left_out:
         return "its artifacts could not be stored"
     lost = [f"{it.name[:100]}: {it.reason}" for it in listing.left_out if it.had_content]
