@@ -311,6 +311,8 @@ async def test_node_down_for_a_run_that_was_lost():
         (RunState.KILLED, Reason.LIMIT_LOG, "limits.log_bytes"),
         (RunState.FAILED, Reason.LIMIT_PROCESSES, "limits.processes"),
         (RunState.FAILED, Reason.LOG_TEXT, "fail_on_text"),
+        (RunState.FAILED, Reason.LOG_NOT_SEARCHED, "fail_on_text"),
+        (RunState.FAILED, Reason.ARTIFACT_NOT_STORED, "artifacts"),
         (RunState.LOST, Reason.RUNNER_KILLED, None),
         (RunState.FAILED, Reason.NODE_STOPPED, "shutdown_wait_seconds"),
         (RunState.TIMED_OUT, Reason.TIMEOUT, "timeout_seconds"),
