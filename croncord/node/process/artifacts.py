@@ -289,11 +289,12 @@ def _pack(directory: Path, order: Order) -> dict[str, Any]:
             os.fsync(target.fileno())
     finally:
         os.close(top)
+    has_secrets = order.get("has_secrets", False) or "run_like" in order  # the host's credentials
     packed = {
         "count": len(packer.files),
         "bytes": packer.bytes,
         "left_out": count,
-        "told": _omitted_message(left_out, count, has_secrets=order.get("has_secrets", False)),
+        "told": _omitted_message(left_out, count, has_secrets=has_secrets),
         "is_lost": bool(with_content),
     }
     rundir.write_json(str(directory), rundir.PACKED, packed)

@@ -338,3 +338,13 @@ async def test_the_error_of_a_run_with_secrets_quotes_no_file_name(bench):
     _, end = await bench.run(script, files_bytes=1024, secrets={"KEY": "s3cr3t-value"})
     assert "limits.files_bytes" in end.fault.error
     assert "s3cr3t" not in end.fault.error + end.detail
+
+
+async def test_the_error_of_a_run_with_the_hosts_variables_quotes_no_file_name(
+    memory_logs, tmp_path
+):
+    directory = run_directory(tmp_path / "run", {"host-password.sql": b"rows"}, bytes_max=1)
+    order = rundir.read_json(str(directory), rundir.ORDER)
+    rundir.write_json(str(directory), rundir.ORDER, order | {"run_like": "cron"})
+    error = (await keep(memory_logs, KEY, directory)).fault.error
+    assert ("limits.files_bytes" in error, "password" in error) == (True, False)
