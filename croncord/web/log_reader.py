@@ -74,7 +74,7 @@ class Output:
 
     @property
     def is_sized(self) -> bool:
-        """Whether the run's record has the size of the text, which includes the gaps' markers."""
+        """Whether the run's record has the size of the text. It does not count the gaps' markers."""
         return self.stream is None and self.is_complete and not self.truncated_bytes
 
     async def size(self) -> int:

@@ -34,7 +34,6 @@ from croncord.protocol.host_requests import HostReply, HostRequest
 from croncord.protocol.node_table import MESSAGE_BYTES_MAX, MemberReport, TableChanges, pack, unpack
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.peers import (
-    BODY_BYTES_MAX,
     CLUSTER_HEADER,
     LOG_PATH,
     PREFIX,
@@ -323,7 +322,7 @@ class _Calls:
         if self._check(request) != body_digest(b""):
             raise Malformed("this request must not have a body")
 
-    async def _signed_body(self, request: web.Request, *, at_most: int = BODY_BYTES_MAX) -> bytes:
+    async def _signed_body(self, request: web.Request, *, at_most: int) -> bytes:
         digest = self._check(request)
         body = await read_bytes(request, at_most=at_most, what="the request body")
         if body_digest(body) != digest:

@@ -253,8 +253,8 @@ async def search_output(call: Call[args.SearchOutput]) -> Json:
         for it in found
         if isinstance(it, Hit)
     ]
-    summary = pick(found[-1], "next_cursor runs_searched runs_not_searched nodes_not_answering")
-    summary |= pick(found[-1], "runs_partly_searched")
+    fields = "next_cursor runs_searched runs_not_searched nodes_not_answering runs_partly_searched"
+    summary = pick(found[-1], fields)
     if not summary["runs_searched"]:
         await _require_jobs(call, call.input.job, call.input.tag)
     return {**_UNTRUSTED, "matches": Page(matches), **summary, **_retention(found[-1])}

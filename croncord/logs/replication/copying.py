@@ -111,8 +111,8 @@ class Copying:
             address = self._reach.address_of(name)
             if address is None or self.copy_request != copy_request:
                 continue  # if the request changed, the next round starts at once
-            if copy_request.closed is None and self._local.is_written(self.key):
-                break  # a worker has turned to this node, so no source has more
+            if self._is_uploaded_here():
+                break
             try:
                 if copy_request.closed is None:
                     is_whole = await self._follow(address, follow=place == 0)
@@ -136,6 +136,10 @@ class Copying:
             and copy_request.closed is not None
             and not copy_request.closed.sha256
         )
+
+    def _is_uploaded_here(self) -> bool:
+        """Check whether an active run's worker has turned to this node, so no source has more."""
+        return self.copy_request.closed is None and self._local.is_written(self.key)
 
     def _needs_repair(self) -> bool:
         """Check for corruption reported during the round, which starts no separate copy."""

@@ -62,7 +62,7 @@ class LogEnd:
     """The end of an attempt's log. Feed it every frame in order; the shim has masked them."""
 
     def __init__(self) -> None:
-        self._excerpt = b""
+        self._excerpt = bytearray()
         self._text = LogText()
         self._streams = {STDOUT: _StreamEnd(), STDERR: _StreamEnd()}
         self._last_stream = self._piece = 0
@@ -76,13 +76,14 @@ class LogEnd:
                 continue
             for frame in group:
                 self._add_message(frame)
+        del self._excerpt[:-_EXCERPT_BYTES]
 
     def _add_output(self, stream: int, data: bytes) -> None:
         if stream != self._last_stream:
             self._last_stream = stream
             self._piece += 1
         self._streams[stream].add(self._piece, data)
-        self._add_to_excerpt(data, is_marker=False)
+        self._excerpt += self._text.add(data, is_marker=False)
         self.is_held_back = False
 
     def _add_message(self, frame: Frame) -> None:
@@ -93,11 +94,7 @@ class LogEnd:
             self.is_held_back = False
             for end in self._streams.values():
                 end.end_line()
-        self._add_to_excerpt(shown(frame), is_marker=frame.is_gap)
-
-    def _add_to_excerpt(self, data: bytes, *, is_marker: bool) -> None:
-        text = self._excerpt + self._text.add(data, is_marker=is_marker)
-        self._excerpt = text[-_EXCERPT_BYTES:]
+        self._excerpt += self._text.add(shown(frame), is_marker=frame.is_gap)
 
     def excerpt(self) -> str:
         lines = self._excerpt.decode(errors="replace").splitlines()[-LINES:]

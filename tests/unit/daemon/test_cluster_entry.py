@@ -20,8 +20,9 @@ from croncord.operations.cluster import NodeKeyPolicy, NodeKeyPolicyChange
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus
+from croncord.protocol.peers import BODY_BYTES_MAX
 from croncord.service.cluster.node_trust import NodeTrustService
-from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
+from croncord.web.peer_routes import PATH, join_route
 from tests.support.backend.peer_server import SECRET, PeerServer
 from tests.support.backend.services import ADMIN, CLUSTER_SECRET, Backend, fast_directory
 from tests.support.certificates import AUTHORITY
