@@ -20,10 +20,9 @@ from croncord.cli.failures import (
 )
 from croncord.cli.output import echo, note, paint
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_old_name, add_verb
-from croncord.cli.quiet import add_quiet_options, require_rule
+from croncord.cli.quiet import add_quiet_options
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import named
 from croncord.errors import ConfigError, Invalid, NotFound
 from croncord.operations import problems as ops
@@ -133,8 +132,6 @@ async def _acknowledge(client: Transport, args: argparse.Namespace) -> None:
         until=args.until or "",
         any_error=args.any_error,
     )
-    if body.only_silences:
-        await require_rule(client, Rule.ACKNOWLEDGED_WORK_STAYS, "--for, --until and --any-error")
     reply = await client.call(ops.ACKNOWLEDGE_PROBLEMS, ops.AcknowledgeProblems(body=body))
     if not reply.value.keys:
         raise _already_acknowledged(await _listed(client, body))

@@ -3,12 +3,8 @@
 import argparse
 
 from croncord.cli.parser import duration, moment
-from croncord.client.http import Transport
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import SECONDS_MAX
-from croncord.errors import Conflict
-from croncord.operations import INDEFINITELY, QuietBody
-from croncord.operations.cluster import GET_CLUSTER
+from croncord.operations import QuietBody
 
 
 def add_quiet_options(verb: argparse.ArgumentParser, ending: str, zone: str) -> None:
@@ -36,19 +32,5 @@ def _length(text: str) -> int:
     return seconds
 
 
-async def quiet_body(client: Transport, args: argparse.Namespace) -> QuietBody:
-    """Return the options. Raises Conflict if an older node could ignore them."""
-    body = QuietBody(for_seconds=args.for_seconds, until=args.until or "", note=args.note or "")
-    if body != INDEFINITELY:
-        await require_rule(client, Rule.TIMED_PAUSES, "--for, --until and --note")
-    return body
-
-
-async def require_rule(client: Transport, rule: Rule, options: str) -> None:
-    """Raise Conflict if the cluster's feature level is too low for these options."""
-    cluster = (await client.call(GET_CLUSTER, GET_CLUSTER.input())).value
-    if not rule.applies_at(cluster.level.agreed):
-        raise Conflict(
-            f"{options} need cluster feature level {rule.level}, so nothing was changed",
-            hint="Finish upgrading the cluster, or omit these options.",
-        )
+def quiet_body(args: argparse.Namespace) -> QuietBody:
+    return QuietBody(for_seconds=args.for_seconds, until=args.until or "", note=args.note or "")

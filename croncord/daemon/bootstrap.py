@@ -20,7 +20,7 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.config.settings import Settings, read_token
 from croncord.daemon.data_dir import DataDir, read_credential
 from croncord.domain.auth.credentials import Token
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
@@ -217,27 +217,6 @@ class NodeRegistration:
                 marker.touch(mode=0o600)
                 return is_first_time
 
-    async def report_job_settings(self) -> None:
-        """Report `run_jobs` and the capabilities as soon as the feature level can store them."""
-        await self._report_with(Rule.NODE_CAPABILITIES)
-
-    async def report_service_user(self) -> None:
-        await self._report_with(Rule.REPLACEMENTS)
-
-    async def _report_with(self, rule: Rule) -> None:
-        is_supported = asyncio.Event()
-
-        def check_level(*_: object) -> None:
-            if self._replica.state.has(rule):
-                is_supported.set()
-
-        with contextlib.ExitStack() as subscriptions:
-            subscriptions.callback(self._replica.subscribe(check_level))
-            subscriptions.callback(self._replica.on_restored(check_level))
-            check_level()
-            await is_supported.wait()
-        await self.run()
-
     def _commands(self, *, is_first_time: bool) -> list[Command]:
         now = self._clock.now()
         by = f"node:{self._settings.name}"
@@ -269,7 +248,7 @@ class NodeRegistration:
         ]
         node = self._node()
         known = state.nodes.get(node.name)
-        if known is None or not matches_stored_node(node, known, state.level):
+        if known is None or not matches_stored_node(node, known):
             found.append(PutNode(at=now, by=by, node=node))
         return found
 
@@ -284,34 +263,26 @@ class NodeRegistration:
             disk=self._replica.status().disk,
             labels=settings.labels,
             version=__version__,
-            level=LEVEL if self._replica.state.has(Rule.NODES_REPORT_LEVEL) else 1,
-            boot=self._boot if self._replica.state.has(Rule.NODES_REPORT_LEVEL) else "",
+            level=LEVEL,
+            boot=self._boot,
             tzdata=tzdata_version(),
             max_runs=settings.max_runs,
-            runs_jobs=settings.run_jobs or not self._replica.state.has(Rule.NODE_CAPABILITIES),
-            capabilities=settings.capabilities
-            if self._replica.state.has(Rule.NODE_CAPABILITIES)
-            else (),
-            service_user=reported_user(self._replica.state.level),
+            runs_jobs=settings.run_jobs,
+            capabilities=settings.capabilities,
+            service_user=user_name(os.geteuid()),
             joined_at=now,
             changed_at=now,
         )
 
 
-def reported_user(level: int) -> str:
-    """Return this daemon's user, if that feature level can store it."""
-    return user_name(os.geteuid()) if Rule.REPLACEMENTS.applies_at(level) else ""
-
-
 async def publish_public_url(settings: Settings, replica: Replica, clock: Clock) -> None:
-    """Commit the public URL as soon as the cluster's feature level supports it."""
+    """Commit the public URL as soon as the cluster has a quorum."""
     url = settings.public_url
     while url and url != replica.state.notify_rule.public_url:
-        if replica.state.level >= SetPublicUrl.needs_level:
-            with contextlib.suppress(NoLeader, OutcomeUnknown):
-                now = to_milliseconds(clock.now())
-                await replica.propose(SetPublicUrl(at=now, by=f"node:{settings.name}", url=url))
-                return
+        with contextlib.suppress(NoLeader, OutcomeUnknown):
+            now = to_milliseconds(clock.now())
+            await replica.propose(SetPublicUrl(at=now, by=f"node:{settings.name}", url=url))
+            return
         await clock.sleep(RETRY_SECONDS)
 
 
@@ -319,10 +290,10 @@ _SET_BY_CLUSTER = ("up", "draining", "log_level", "log_level_until", "joined_at"
 """Fields that the cluster sets, rather than the node itself."""
 
 
-def matches_stored_node(node: Node, known: Node, level: int) -> bool:
+def matches_stored_node(node: Node, known: Node) -> bool:
     """Whether the stored node record matches what the node reports."""
     state = {name: getattr(known, name) for name in _SET_BY_CLUSTER}
     if known.joining:
         return False
-    reported = as_admitted(known, node) if Rule.ADMISSION_TERMS.applies_at(level) else node
+    reported = as_admitted(known, node)
     return msgspec.structs.replace(reported, **state) == known

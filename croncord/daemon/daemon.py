@@ -592,10 +592,6 @@ class Daemon(BackgroundTasks):
         await publish_public_url(self._settings, self._replica, self._clock)
         if self._settings.role == "worker":
             await self._become_worker()
-            return
-        if self._settings.capabilities or not self._settings.run_jobs:
-            await introduction.report_job_settings()
-        await introduction.report_service_user()
 
     async def _become_worker(self) -> None:
         await become_worker(

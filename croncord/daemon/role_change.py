@@ -17,7 +17,6 @@ import msgspec
 from croncord.clock import Clock
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.sole_copies import SoleCopyCheck
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.host.vitals import VitalsProbe
@@ -53,10 +52,7 @@ async def become_worker(
         record = node_dir.record()
         disk = record.disk or secrets.token_hex(8)
         node_dir.store_cluster_record(msgspec.structs.replace(record, disk=disk))
-        if replica.state.has(
-            Rule.WORKER_KEYS
-        ):  # the cluster may not accept its secret from a worker
-            node_dir.store_worker_key(await keys.next_key(replica.status().name, replaces=""))
+        node_dir.store_worker_key(await keys.next_key(replica.status().name, replaces=""))
         await membership.become_worker(disk)
 
     await _repeat(check, clock)

@@ -26,7 +26,6 @@ from croncord.daemon.bootstrap import (
     RETRY_SECONDS,
     matches_stored_node,
     prepare_data_dir,
-    reported_user,
 )
 from croncord.daemon.container import shutdown
 from croncord.daemon.container.probes import Probes
@@ -43,7 +42,7 @@ from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.expiry import Expiry
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.features.discovery.host_process import HostProcess, why_left_to_host
@@ -58,7 +57,7 @@ from croncord.protocol.ports import LogKey, Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed
 from croncord.state.cluster.nodes import PutNode, RemoveNode
-from croncord.storage.file_modes import chown_hint
+from croncord.storage.file_modes import chown_hint, user_name
 from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import ca_expiries, calling_context, verifying_context
 from croncord.tls.file_watch import FileWatch
@@ -355,7 +354,6 @@ class Worker:
             known = self._attachment.state.nodes.get(settings.name)
             if known is not None:
                 now = to_milliseconds(self._clock.now())
-                level = self._attachment.state.level
                 node = Node(
                     name=settings.name,
                     http="",
@@ -367,14 +365,12 @@ class Worker:
                     level=LEVEL,
                     boot=boot_id(),
                     max_runs=settings.max_runs,
-                    capabilities=settings.capabilities
-                    if Rule.NODE_CAPABILITIES.applies_at(level)
-                    else (),
-                    service_user=reported_user(level),
+                    capabilities=settings.capabilities,
+                    service_user=user_name(os.geteuid()),
                     joined_at=now,
                     changed_at=now,
                 )
-                if not matches_stored_node(node, known, level):
+                if not matches_stored_node(node, known):
                     try:
                         by = f"node:{settings.name}"
                         await self._attachment.propose(PutNode(at=now, by=by, node=node))
@@ -422,7 +418,7 @@ class Worker:
                 if settings.tls_cert is None or settings.tls_key is None:
                     raise ConfigError(
                         "the cluster requires TLS, but this worker has no certificate",
-                        hint="A worker needs one until it has its own key, at cluster feature level 4. "
+                        hint="A worker needs one until it has its own key. "
                         "Create it with `croncord cluster init-tls` on the host that has the cluster's "
                         "CA, then start the worker with --tls-cert and --tls-key.",
                     )

@@ -6,7 +6,6 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Name, Text, Value
 
 PERIODS_MAX = 5000
@@ -70,8 +69,8 @@ class Calendar(Value, frozen=True, kw_only=True):
     spec: CalendarSpec
     updated_at: datetime
     updated_by: str
-    source: Annotated[CalendarSource | None, since(2)] = None
-    revision: Annotated[int, since(4)] = 0
+    source: CalendarSource | None = None
+    revision: int = 0
     """The number of changes; see `croncord.state.business_days`."""
-    moved: Annotated[tuple[MovedRun, ...], since(4)] = ()
+    moved: tuple[MovedRun, ...] = ()
     """The effect of the last change."""

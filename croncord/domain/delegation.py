@@ -7,12 +7,10 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import ForEach, Instant, Job, JobSpec, Rollout, Value, script_sha256
 from croncord.domain.runs.delays import with_jitter
 from croncord.domain.runs.lifecycle import (
-    REASONS_SINCE_7,
     REASONS_SINCE_8,
     MaybeReason,
     Reason,
@@ -67,7 +65,7 @@ class Terms(Value, frozen=True, kw_only=True):
     """The `Run.target` of its runs."""
     is_adopted: bool = False
     is_recalled: bool = False
-    first_version: Annotated[int, since(7)] = 0
+    first_version: int = 0
     """The `job_version` with which the delegation began; 0 if it began below feature level 7."""
 
 
@@ -89,17 +87,17 @@ class Delegation(Value, frozen=True, kw_only=True):
     """The keys in `BACKLOG` that may have its unreported times."""
     excess: int = 0
     """How many more times it has lately reported than one per second of the schedule."""
-    stops: Annotated[tuple[tuple[Instant, MaybeReason], ...], REASONS_SINCE_7, REASONS_SINCE_8] = ()
+    stops: Annotated[tuple[tuple[Instant, MaybeReason], ...], REASONS_SINCE_8] = ()
     """Each time at which the job was paused or deleted, or no longer so, since the recall."""
     kill: Kill | None = None
     """From a deletion, for the runs that the node has yet to report."""
     outlasts_node: bool = False
     """Set by a restore from a backup, whose former nodes may still be running."""
-    has_returned: Annotated[bool, since(7)] = False
+    has_returned: bool = False
     """Whether the node has reported a `returned` entry."""
-    left_at: Annotated[Instant | None, since(7)] = None
+    left_at: Instant | None = None
     """When its node was removed or replaced. The leader has decided the later times itself."""
-    early: Annotated[tuple[Instant, ...], since(7)] = ()
+    early: tuple[Instant, ...] = ()
     """The times after `reported_until` that started early, and have their records already."""
 
     @property
@@ -167,9 +165,7 @@ class Entry(Value, frozen=True, kw_only=True):
         return run_id(job_id, self.time, tick_key(self.set_back_at), target)
 
 
-def run_of(
-    job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry, *, level: int
-) -> Run:
+def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry) -> Run:
     """Return the pending record of an entry, for both its script and the run history."""
     trigger = Trigger.CATCH_UP if entry.action in ("caught_up", "returned") else Trigger.SCHEDULE
     defaults, given = job.spec.default_parameter_values(), entry.parameters or {}
@@ -184,7 +180,7 @@ def run_of(
         image=job.spec.container.image,
         nominal_time=entry.time,
         business_date=entry.business_date,
-        due_at=with_jitter(job, entry.time, level),
+        due_at=with_jitter(job, entry.time),
         trigger=Trigger.EVERY_NODE if target else trigger,
         state=RunState.PENDING,
         delegated_to=node,

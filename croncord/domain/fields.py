@@ -20,7 +20,7 @@ from msgspec import inspect
 
 from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
 from croncord.domain.calendar_model import DATE_PATTERN, TIMES_PATTERN
-from croncord.domain.feature_level import drop_unset
+from croncord.domain.feature_level import default_of
 from croncord.domain.model import (
     IONICE_PATTERN,
     LOCK_PATTERN,
@@ -90,11 +90,33 @@ def write_fields(value: object) -> Any:
     return msgspec.to_builtins(value)
 
 
-def write_compatible(value: msgspec.Struct) -> dict[str, Any]:
-    """Like `write_fields`, but without unset newer fields, which an older release rejects."""
+def write_sparse(value: msgspec.Struct) -> dict[str, Any]:
+    """Like `write_fields`, but without the `SPARSE` fields that have their default."""
     fields: dict[str, Any] = write_fields(value)
-    drop_unset(value, fields)
+    _drop_unset(value, fields)
     return fields
+
+
+def _drop_unset(value: msgspec.Struct, fields: dict[str, Any]) -> None:
+    defaults = _sparse_defaults(type(value))
+    for name, held in zip(
+        value.__struct_encode_fields__, msgspec.structs.astuple(value), strict=True
+    ):
+        if name in defaults and held == defaults[name]:
+            del fields[name]
+        elif isinstance(held, msgspec.Struct):
+            _drop_unset(held, fields[name])
+
+
+@cache
+def _sparse_defaults(kind: type) -> dict[str, object]:
+    described = inspect.type_info(kind)
+    assert isinstance(described, inspect.StructType)
+    return {it.encode_name: default_of(it) for it in described.fields if _is_sparse(it.type)}
+
+
+def _is_sparse(kind: inspect.Type) -> bool:
+    return isinstance(kind, inspect.Metadata) and "is_sparse" in (kind.extra or {})
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

@@ -13,9 +13,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import SPARSE
 from croncord.domain.notifications.model import Notify
-from croncord.text.schedule_syntax import needs_level_4
 from croncord.text.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 
 SCRIPT_BYTES_MAX = 1024 * 1024
@@ -39,7 +38,7 @@ Expression = Annotated[str, msgspec.Meta(min_length=1, max_length=256)]
 Instant = Annotated[datetime, msgspec.Meta(tz=True)]
 """A timestamp. Decoding rejects one without a UTC offset."""
 SECONDS_MAX: Final = 366 * 86400
-"""Maximum delay, window or timeout of a job. Older releases cannot read larger values."""
+"""Maximum delay, window or timeout of a job."""
 Seconds = Annotated[int, msgspec.Meta(ge=0, le=SECONDS_MAX)]
 PositiveSeconds = Annotated[int, msgspec.Meta(ge=1, le=SECONDS_MAX)]
 
@@ -74,7 +73,7 @@ class Target(Value, frozen=True, kw_only=True):
     every_node: bool = False
     on_join: bool = False
     """Also run once on each matching node when it joins the cluster."""
-    on_boot: Annotated[bool, since(2)] = False
+    on_boot: Annotated[bool, SPARSE] = False
     """Also run once on each matching node when its host boots."""
 
 
@@ -87,7 +86,7 @@ class Misfire(Value, frozen=True, kw_only=True):
     """With `run_all`, catch up on only this many of the newest runs; None for all in the window."""
     per_minute: Annotated[int, msgspec.Meta(ge=1, le=600)] | None = None
     """Maximum catch-up runs started per minute; None for no limit."""
-    if_host_was_up: Annotated[bool, since(6)] = False
+    if_host_was_up: Annotated[bool, SPARSE] = False
     """With `run_once` on one named node: catch up after any delay, unless the host was off."""
 
 
@@ -107,9 +106,7 @@ class Limits(Value, frozen=True, kw_only=True):
     log_bytes: Annotated[int, msgspec.Meta(ge=1024, le=1024 * MEGABYTE)] = 16 * MEGABYTE
     on_limit: Literal["truncate", "kill"] = "truncate"
     """At `log_bytes`, either keep the first and the last half of the limit, or kill the run."""
-    files_bytes: Annotated[Annotated[int, msgspec.Meta(ge=0, le=1024 * MEGABYTE)], since(2)] = (
-        100 * MEGABYTE
-    )
+    files_bytes: Annotated[int, msgspec.Meta(ge=0, le=1024 * MEGABYTE), SPARSE] = 100 * MEGABYTE
     """Total size of the artifacts in `$CRONCORD_FILES`."""
     memory_bytes: Annotated[int, msgspec.Meta(ge=MEGABYTE, le=2**50)] | None = None
     """For the whole process tree; None for no limit."""
@@ -165,7 +162,7 @@ class Retention(Value, frozen=True, kw_only=True):
 
     runs: Annotated[int, msgspec.Meta(ge=1, le=10_000_000)] | None = None
     """Number of newest runs to keep. Skipped and missed runs are counted separately."""
-    failures: Annotated[Annotated[int, msgspec.Meta(ge=0, le=10_000_000)] | None, since(2)] = None
+    failures: Annotated[Annotated[int, msgspec.Meta(ge=0, le=10_000_000)] | None, SPARSE] = None
     """Number of newest failed runs to keep, even if newer runs fill `runs`."""
     days: Annotated[int, msgspec.Meta(ge=1, le=36_500)] | None = None
     bytes: Annotated[int, msgspec.Meta(ge=1024, le=2**50)] | None = None
@@ -268,23 +265,23 @@ class Container(Value, frozen=True, kw_only=True):
     """The container in which a job runs. Without an image, the script runs on the host."""
 
     image: Annotated[str, msgspec.Meta(max_length=512)] = ""
-    pull: Annotated[Literal["missing", "always", "never", "newer"], since(5, "newer")] = "missing"
+    pull: Literal["missing", "always", "never", "newer"] = "missing"
     """`newer` pulls like `always`, but uses the local image with a warning if the pull fails."""
     volumes: Annotated[tuple[Argument, ...], msgspec.Meta(max_length=20)] = ()
     """`HOST_PATH:CONTAINER_PATH` or `NAME:CONTAINER_PATH`, with an optional `:ro` or `:rw`."""
     network: Literal["bridge", "none", "host"] = "bridge"
     command: Annotated[tuple[Argument, ...], msgspec.Meta(max_length=100)] = ()
     """A program and its arguments, to run instead of a script."""
-    args: Annotated[Annotated[tuple[Argument, ...], msgspec.Meta(max_length=100)], since(5)] = ()
+    args: Annotated[tuple[Argument, ...], msgspec.Meta(max_length=100), SPARSE] = ()
     """Without a script or command, the image's ENTRYPOINT runs with these instead of its CMD."""
-    use_entrypoint: Annotated[bool, since(5)] = False
+    use_entrypoint: Annotated[bool, SPARSE] = False
     """Whether the script or command is passed to the image's ENTRYPOINT instead of replacing it."""
-    user: Annotated[str, msgspec.Meta(max_length=65), since(5)] = ""
+    user: Annotated[str, msgspec.Meta(max_length=65), SPARSE] = ""
     """`USER[:GROUP]` in the image, by name or ID. It replaces the image's USER, and a node refuses
     it wherever the job's own `user` overrides that."""
-    network_name: Annotated[str, msgspec.Meta(max_length=128), since(5)] = ""
+    network_name: Annotated[str, msgspec.Meta(max_length=128), SPARSE] = ""
     """A network of the runtime to join instead of the default bridge."""
-    shm_size: Annotated[Annotated[int, msgspec.Meta(ge=MEGABYTE, le=2**50)] | None, since(5)] = None
+    shm_size: Annotated[Annotated[int, msgspec.Meta(ge=MEGABYTE, le=2**50)] | None, SPARSE] = None
     """The size of `/dev/shm` in bytes; None for the runtime's default."""
 
 
@@ -319,10 +316,10 @@ class JobSpec(Value, frozen=True, kw_only=True):
     paused: bool = False
     pause_after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000)] | None = None
     """Pause after this many consecutive unsuccessful runs, counted after their retries."""
-    recovery: Annotated[Literal["auto", "any_success", "same_date"], since(5)] = "auto"
+    recovery: Annotated[Literal["auto", "any_success", "same_date"], SPARSE] = "auto"
     """Which success closes an open failure; `auto`: one with the same inputs."""
     after: Annotated[tuple[Dependency, ...], msgspec.Meta(max_length=20)] = ()
-    after_mode: Annotated[AfterMode, since(2)] = "any"
+    after_mode: Annotated[AfterMode, SPARSE] = "any"
     """Whether each upstream job starts a run, or all of them together start one."""
     retention: Retention = Retention()
     calendars: Annotated[tuple[Name, ...], msgspec.Meta(max_length=20)] = ()
@@ -335,42 +332,38 @@ class JobSpec(Value, frozen=True, kw_only=True):
     expect_within_seconds: PositiveSeconds | None = None
     """Late alert: notify after this long without a success. Periods in which the schedule and
     calendars allow no run do not count."""
-    must_end_by: Annotated[str, msgspec.Meta(max_length=64), since(2)] = ""
+    must_end_by: Annotated[str, msgspec.Meta(max_length=64), SPARSE] = ""
     """Deadline (SLA): a time such as `06:30` in the job's zone, or `2h` after the run was due."""
-    origin: Annotated[Origin, since(2)] = Origin()
-    parameters: Annotated[
-        Annotated[tuple[Parameter, ...], msgspec.Meta(max_length=30)], since(2)
-    ] = ()
+    origin: Annotated[Origin, SPARSE] = Origin()
+    parameters: Annotated[tuple[Parameter, ...], msgspec.Meta(max_length=30), SPARSE] = ()
     """Set when a user starts the job; other runs get the defaults."""
-    approver: Annotated[Approver, since(2)] = "none"
+    approver: Annotated[Approver, SPARSE] = "none"
     """Role of the second user who must approve a manual run."""
-    approve_in_workflow: Annotated[bool, since(4)] = False
+    approve_in_workflow: Annotated[bool, SPARSE] = False
     """Whether `approver` applies in every workflow run, even a scheduled or already approved one."""
-    exit_codes: Annotated[ExitCodes, since(4)] = ExitCodes()
-    business_days: Annotated[BusinessDays, since(4)] = BusinessDays()
-    day_starts_at: Annotated[str, msgspec.Meta(max_length=16), since(4)] = "00:00"
+    exit_codes: Annotated[ExitCodes, SPARSE] = ExitCodes()
+    business_days: Annotated[BusinessDays, SPARSE] = BusinessDays()
+    day_starts_at: Annotated[str, msgspec.Meta(max_length=16), SPARSE] = "00:00"
     """The time in the job's zone at which the business date changes."""
-    wait_for: Annotated[
-        Annotated[tuple[WaitCondition, ...], msgspec.Meta(max_length=20)], since(4)
-    ] = ()
+    wait_for: Annotated[tuple[WaitCondition, ...], msgspec.Meta(max_length=20), SPARSE] = ()
     """Conditions that must all be met before a run starts."""
-    wait_until: Annotated[str, msgspec.Meta(max_length=64), since(4)] = ""
+    wait_until: Annotated[str, msgspec.Meta(max_length=64), SPARSE] = ""
     """The end of the wait, written like `must_end_by`. Default: `24h`, or none with `@after-end`."""
-    wait_expired: Annotated[Literal["miss", "skip", "run"], since(4)] = "miss"
-    for_each: Annotated[ForEach, since(4)] = ForEach()
-    rollout: Annotated[Rollout, since(4)] = Rollout()
-    container: Annotated[Container, since(4)] = Container()
-    heartbeat: Annotated[bool, since(6)] = False
+    wait_expired: Annotated[Literal["miss", "skip", "run"], SPARSE] = "miss"
+    for_each: Annotated[ForEach, SPARSE] = ForEach()
+    rollout: Annotated[Rollout, SPARSE] = Rollout()
+    container: Annotated[Container, SPARSE] = Container()
+    heartbeat: Annotated[bool, SPARSE] = False
     """The job runs outside the cluster and reports to a ping URL. The cluster never starts it."""
-    ping_grace_seconds: Annotated[PositiveSeconds | None, since(6)] = None
+    ping_grace_seconds: Annotated[PositiveSeconds | None, SPARSE] = None
     """How long a heartbeat job's success may be overdue. Default: one hour with a schedule."""
-    run_like: Annotated[Literal["", "cron", "cronie", "cronie_without_pam"], since(6)] = ""
+    run_like: Annotated[Literal["", "cron", "cronie", "cronie_without_pam"], SPARSE] = ""
     """The cron whose variables, limits and account checks each run gets from its host."""
-    autonomous: Annotated[bool, since(6)] = False
+    autonomous: Annotated[bool, SPARSE] = False
     """Its node starts the scheduled runs itself, also without the cluster."""
-    fail_on_text: Annotated[LogTexts, since(7)] = ()
+    fail_on_text: Annotated[LogTexts, SPARSE] = ()
     """A run fails if a line of its log contains one of these texts."""
-    warn_on_text: Annotated[LogTexts, since(7)] = ()
+    warn_on_text: Annotated[LogTexts, SPARSE] = ()
     """A successful run has a warning if a line of its log contains one of these texts."""
 
     @property
@@ -395,14 +388,6 @@ class JobSpec(Value, frozen=True, kw_only=True):
     def runs_image_alone(self) -> bool:
         """Whether the job has no script or command, and so runs its image's ENTRYPOINT and CMD."""
         return bool(self.container.image) and not (self.script or self.container.command)
-
-    @property
-    def syntax_level(self) -> int:
-        """The feature level from which every node understands the values of the older fields."""
-        has_named_volume = any(not it.startswith("/") for it in self.container.volumes)
-        if self.waits_for_itself or self.runs_image_alone or has_named_volume:
-            return 5
-        return 4 if any(map(needs_level_4, self.schedule)) else 1
 
     @property
     def calendar_names(self) -> tuple[str, ...]:
@@ -461,7 +446,7 @@ class SetBack(Value, frozen=True, kw_only=True):
     """The newest of those scheduled times."""
     done: tuple[datetime, ...] = ()
     """Scheduled times that ran shortly before the change and do not recur."""
-    has_missed: Annotated[bool, since(6)] = False
+    has_missed: bool = False
     """Whether one of the last five of those times was missed, as when a clock jumps ahead."""
 
 
@@ -534,10 +519,10 @@ class Job(Value, frozen=True, kw_only=True):
     paused_at: datetime | None = None
     paused_by: str = ""
     """The actor that paused it; `cluster` for `pause_after_failures`."""
-    set_back: Annotated[SetBack | None, since(2)] = None
+    set_back: SetBack | None = None
     """The last clock change to before its processed scheduled times."""
-    rights: Annotated[JobRights, since(4)] = JobRights()
-    schedule_state: Annotated[ScheduleState, since(4)] = ScheduleState()
+    rights: JobRights = JobRights()
+    schedule_state: ScheduleState = ScheduleState()
     # A 16th field would change the state digest; see docs/internals/recipes.md.
 
     @property

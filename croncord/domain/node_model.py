@@ -6,7 +6,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Label, Name, Value
 
 NodeRole = Literal["auto", "voter", "observer", "worker"]
@@ -19,13 +18,13 @@ class Node(Value, frozen=True, kw_only=True):
     name: Name
     http: str
     raft: str
-    role: Annotated[NodeRole, since(2, "worker")] = "voter"
+    role: NodeRole = "voter"
     """The requested role. Raft's configuration determines which nodes actually vote."""
     labels: dict[Label, Label] = msgspec.field(default_factory=dict)
     version: str = ""
-    level: Annotated[int, since(2)] = 1
+    level: int = 1
     """The highest feature level that its release supports."""
-    boot: Annotated[str, since(2)] = ""
+    boot: str = ""
     """Boot ID of its host."""
     tzdata: str = ""
     max_runs: int = 0
@@ -40,23 +39,23 @@ class Node(Value, frozen=True, kw_only=True):
     """Admitted but not yet registered as a member. It gets no runs."""
     disk: str = ""
     """ID of its data directory; a wiped host gets a new one."""
-    runs_jobs: Annotated[bool, since(4)] = True
-    only_for: Annotated[tuple[Label, ...], since(4)] = ()
+    runs_jobs: bool = True
+    only_for: tuple[Label, ...] = ()
     """If not empty, the node runs only jobs that have one of these tags."""
-    has_assigned_labels: Annotated[bool, since(4)] = False
+    has_assigned_labels: bool = False
     """Whether `labels` came from the join token."""
-    requested_labels: Annotated[dict[Label, Label] | None, since(4)] = None
+    requested_labels: dict[Label, Label] | None = None
     """Other labels that a worker has reported. They take effect when an admin accepts them."""
-    ephemeral_seconds: Annotated[int, since(4)] = 0
+    ephemeral_seconds: int = 0
     """If not 0, the worker deregisters when it shuts down or has been down for this long."""
-    join_token: Annotated[str, since(4)] = ""
+    join_token: str = ""
     """Id of the join token that admitted it."""
-    instance: Annotated[str, since(4)] = ""
+    instance: str = ""
     """The process that may start its runs; see `croncord.node.host.instance`."""
-    instance_at: Annotated[Instant | None, since(4)] = None
-    capabilities: Annotated[tuple[str, ...], since(4)] = ()
+    instance_at: Instant | None = None
+    capabilities: tuple[str, ...] = ()
     """What its settings enable: see `croncord.domain.capabilities`."""
-    service_user: Annotated[str, since(7)] = ""
+    service_user: str = ""
     """The Unix user of its daemon; empty until it has reported one."""
     joined_at: datetime
     changed_at: datetime
@@ -76,18 +75,18 @@ class JoinToken(Value, frozen=True, kw_only=True):
     id: str
     key: str
     """One-way derivation of the token; see `croncord.raft.invitation`."""
-    role: Annotated[NodeRole, since(2, "worker")] = "auto"
+    role: NodeRole = "auto"
     uses_left: int = 1
     uses: tuple[JoinUse, ...] = ()
     """The last 100 uses."""
-    is_reusable: Annotated[bool, since(4)] = False
+    is_reusable: bool = False
     """Whether it admits any number of workers, regardless of `uses_left`."""
-    name: Annotated[str, since(4)] = ""
+    name: str = ""
     """Pattern of the node names that it admits; see `name_matches`."""
-    labels: Annotated[dict[Label, Label], since(4)] = msgspec.field(default_factory=dict)
+    labels: dict[Label, Label] = msgspec.field(default_factory=dict)
     """Like the next two fields, it is copied to the nodes that the token admits."""
-    only_for: Annotated[tuple[Label, ...], since(4)] = ()
-    ephemeral_seconds: Annotated[int, since(4)] = 0
+    only_for: tuple[Label, ...] = ()
+    ephemeral_seconds: int = 0
     expires_at: Instant
     created_at: Instant
     created_by: str = ""
@@ -99,22 +98,22 @@ class RemovedNode(Value, frozen=True, kw_only=True):
     name: Name
     at: datetime
     by: str = ""
-    revocations: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
+    revocations: dict[str, bytes] = msgspec.field(default_factory=dict)
     """For a worker: `WorkerKey.revocation` by key ID."""
-    has_deregistered: Annotated[bool, since(4)] = False
+    has_deregistered: bool = False
     """Whether it was an ephemeral worker that left without an admin's action, and may join again."""
-    secrets: Annotated[tuple[str, ...] | None, since(4)] = None
+    secrets: tuple[str, ...] | None = None
     """See `WorkerIdentity.secrets`. None for a node that authenticated with the cluster secret."""
-    had_cluster_secret: Annotated[bool, since(4)] = False
+    had_cluster_secret: bool = False
     """For a worker with a key: whether it previously had the cluster secret."""
-    join_token: Annotated[str, since(4)] = ""
-    labels: Annotated[dict[str, str] | None, since(7)] = None
+    join_token: str = ""
+    labels: dict[str, str] | None = None
     """Those of an ephemeral worker that has deregistered; None if they were not recorded."""
-    role: Annotated[NodeRole | None, since(7)] = None
+    role: NodeRole | None = None
     """Like the next fields, it is for a node that takes the name; see `former_node`."""
-    service_user: Annotated[str, since(7)] = ""
-    only_for: Annotated[tuple[Label, ...], since(7)] = ()
-    assigned_labels: Annotated[dict[Label, Label] | None, since(7)] = None
+    service_user: str = ""
+    only_for: tuple[Label, ...] = ()
+    assigned_labels: dict[Label, Label] | None = None
     """The labels of a worker that had them from its join token."""
 
 

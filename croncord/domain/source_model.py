@@ -7,7 +7,6 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.auth.credentials import Grant, NodeLabels, SystemUsers, Tags
-from croncord.domain.feature_level import since
 from croncord.domain.model import JobSpec, Value
 
 SOURCE_ACTOR: Final = "source:"
@@ -46,7 +45,7 @@ class SourceSpec(Value, frozen=True, kw_only=True):
     run_on: NodeLabels = ()
     known_hosts: Annotated[str, msgspec.Meta(max_length=65536)] = ""
     """The SSH server's public keys, in the format of OpenSSH."""
-    exclude: Annotated[ExcludePatterns, since(5)] = ()
+    exclude: ExcludePatterns = ()
     """Files and directories that are not read as job files."""
 
     @property
@@ -89,9 +88,9 @@ class AppliedCommit(Value, frozen=True, kw_only=True):
     committed_at: datetime | None = None
     instead_of: str = ""
     """After `sync --commit`, the head of the branch at that time, which polling does not apply."""
-    skipped_content: Annotated[str, since(5)] = ""
+    skipped_content: str = ""
     """The content of `instead_of`. Polling applies no other commit with that content either."""
-    warnings: Annotated[SyncWarnings, since(5)] = SyncWarnings()
+    warnings: SyncWarnings = SyncWarnings()
 
 
 class PendingCommit(Value, frozen=True, kw_only=True):
@@ -102,7 +101,7 @@ class PendingCommit(Value, frozen=True, kw_only=True):
     message: str
     plan: bytes
     """A `Plan` of limited size as JSON, so that every member can show it without fetching."""
-    content: Annotated[str, since(5)] = ""
+    content: str = ""
     """A digest of the definitions and errors in the commit's job files; empty if unknown."""
 
     def is_same_problem(self, other: "PendingCommit") -> bool:
@@ -130,7 +129,7 @@ class Source(Value, frozen=True, kw_only=True):
     fetch_error: str = ""
     alert: str = ""
     """The notified problem, until its recovery is notified."""
-    held_commits: Annotated[tuple[str, ...], since(5)] = ()
+    held_commits: tuple[str, ...] = ()
     """The latest commits that were held and never applied. Confirming one is no rollback."""
 
     @property
@@ -189,7 +188,7 @@ class ManagedJob(Value, frozen=True, kw_only=True):
     is_orphaned: bool = False
     override: Override | None = None
     """The latest change since the job drifted."""
-    is_restored: Annotated[bool, since(5)] = False
+    is_restored: bool = False
     """A user has restored this orphaned job, so its source does not prune it again."""
 
     @property

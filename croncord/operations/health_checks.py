@@ -13,7 +13,6 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from croncord.domain.divergence import superseded_check
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.check_table import AWAITED, LASTING
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
@@ -209,7 +208,6 @@ def results(cluster: ClusterFacts) -> Iterator[Result]:
         ("nodes", _up(nodes, can_remove=has_leader(cluster)), all_up),
         ("clocks", _clocks(present), f"no clock is more than {CLOCK_WARNING_MS} ms off"),
         ("versions", _versions(present), "every node runs the same version"),
-        ("time zones", _zones(cluster, present), "all members use the same time zone rules"),
         ("disks", _disks(present), f"no disk is more than {DISK_WARNING_PERCENT} % full"),
         (
             "copies of the state",
@@ -399,25 +397,11 @@ def _describe_offset(milliseconds: int) -> str:
 
 
 def _versions(nodes: Sequence[NodeView]) -> list[Result]:
-    return _differing(nodes, "version", "versions", "Finish the upgrade, one node at a time.")
-
-
-def _zones(cluster: ClusterFacts, nodes: Sequence[NodeView]) -> list[Result]:
-    if Rule.SHARED_ZONE_RULES.applies_at(cluster.level.agreed):
+    if len({node.version for node in nodes if node.version}) < 2:
         return []
-    advice = (
-        "They may compute different run times. Upgrade all nodes to CronCord 0.6.0 or later and let "
-        "the feature level rise; the members then share the newest rules."
-    )
-    return _differing(nodes, "tzdata", "time zones", advice)
-
-
-def _differing(
-    nodes: Sequence[NodeView], field: Literal["version", "tzdata"], check: str, advice: str
-) -> list[Result]:
-    if len({getattr(node, field) for node in nodes if getattr(node, field)}) < 2:
-        return []
-    return [Result(HealthCheck(check, "warning", f"nodes differ: {counted(nodes, field)}", advice))]
+    message = f"nodes differ: {counted(nodes, 'version')}"
+    advice = "Finish the upgrade, one node at a time."
+    return [Result(HealthCheck("versions", "warning", message, advice))]
 
 
 def counted(nodes: Sequence[NodeView], field: Literal["version", "tzdata"]) -> str:

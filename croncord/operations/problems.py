@@ -137,8 +137,6 @@ class ChangedProblem(View, frozen=True, kw_only=True):
     """How many failures the request has acknowledged."""
     given_up: list[str] = msgspec.field(default_factory=list)
     """Those of them whose work is given up, each as a text."""
-    awaits_upgrade: bool = False
-    """Below feature level 7, any acknowledged failure leaves the list."""
 
 
 class ChangedProblems(View, frozen=True, kw_only=True):
@@ -158,8 +156,6 @@ class ChangedProblems(View, frozen=True, kw_only=True):
         it = max(self.problems, key=lambda it: it.failures)
         if not it.failures and not it.until:
             return "It stays listed until it ends."
-        if it.awaits_upgrade:
-            return EFFECT_UNTIL_UPGRADE
         until = time_text(it.until) if it.until else ""
         kept = it.failures - len(it.given_up)
         return failures_effect(it.given_up, kept, until=until, any_error=it.any_error)
@@ -169,8 +165,6 @@ def report_effect(
     done: Sequence[FailureResult], *, until: str = "", any_error: bool = False
 ) -> str:
     """Say what has become of these acknowledged failures."""
-    if any(it.awaits_upgrade for it in done):
-        return EFFECT_UNTIL_UPGRADE
     given_up = given_up_work(done)
     return failures_effect(given_up, len(done) - len(given_up), until=until, any_error=any_error)
 

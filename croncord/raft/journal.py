@@ -24,7 +24,7 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import StoreError
 from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.entrylog import Entry, EntryLog
@@ -333,8 +333,7 @@ class LmdbJournal(EntryLog):
     def _write_all(self, generation: bytes) -> None:
         with self._env.begin(write=True) as transaction:
             self._write_entries(transaction, self._unfolded)
-            is_marked = Rule.LEVEL_MARKS.applies_at(self.level)
-            mark = _LEVEL_MARK + str(self.level).encode() if is_marked else b""
+            mark = _LEVEL_MARK + str(self.level).encode()
             meta = self._env.tables["meta"]
             transaction.put(b"raft", self._packed_meta(), db=meta)
             transaction.put(b"format", _FORMAT + mark, db=meta)

@@ -24,7 +24,7 @@ from croncord.schedule.notes import clock_change_notes, reading_notes
 from croncord.schedule.origins import origins_of, processed_origins, time_of
 from croncord.schedule.rules import POLICIES
 from croncord.schedule.zones import tzdata_version, zone_info, zone_names
-from croncord.text.schedule_syntax import after_end_seconds, needs_level_4
+from croncord.text.schedule_syntax import after_end_seconds
 
 __all__ = [
     "ALIASES",
@@ -43,7 +43,6 @@ __all__ = [
     "compile_schedule",
     "expression_lines",
     "instant_in",
-    "needs_level_4",
     "next_times",
     "normalise",
     "origins_of",

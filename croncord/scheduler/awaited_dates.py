@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from datetime import date, datetime, timedelta
 from typing import Final
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import BusinessDays, Job, WaitCondition
 from croncord.domain.runs.business_date import business_date, day_start
@@ -53,7 +52,7 @@ class AwaitedDates:
         if job.spec.is_own_previous(condition):
             return self._own_previous(job, own)
         day = Timetable(job, self._state.calendars).previous_business_day(own) or own - _DAY
-        if job.spec.business_days != BusinessDays() or not self._state.has(Rule.WEEKEND_DATES):
+        if job.spec.business_days != BusinessDays():
             return day
         weekend = days_between(day, own)
         return next(
@@ -61,7 +60,7 @@ class AwaitedDates:
         )
 
     def end_of(self, job: Job, day: date) -> datetime:
-        return day_start(job.spec, day + _DAY, self._state.level)
+        return day_start(job.spec, day + _DAY)
 
     def scheduled_steps(self, job: Job) -> list[Job]:
         """Return the jobs whose schedules lead to runs of this job."""
@@ -74,7 +73,7 @@ class AwaitedDates:
 
     def first_time(self, job: Job, day: date) -> datetime | None:
         """Return the job's first scheduled time of the date that its calendars allow."""
-        start = day_start(job.spec, day, self._state.level)
+        start = day_start(job.spec, day)
         return next((tick for _, tick in self.first_times(job, start, last=day)), None)
 
     def first_times(
@@ -84,7 +83,7 @@ class AwaitedDates:
         timetable = Timetable(job, self._state.calendars).with_external_runs()
         for _ in range(_PROBES_MAX):
             tick = timetable.first_after(since - _INSTANT)
-            if tick is None or (day := business_date(job.spec, tick, self._state.level)) > last:
+            if tick is None or (day := business_date(job.spec, tick)) > last:
                 return
             if timetable.blocked_by(tick):
                 since = tick + _PAST_BLOCKED_TIME

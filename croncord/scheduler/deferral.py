@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import (
     ScriptTime,
@@ -121,12 +120,12 @@ class Deferrals:
     def delayed_by(self, job: Job, earlier: Sequence[Run]) -> Skip:
         """Return the skip for a run that cannot wait longer, with the cause of the delay."""
         if obstacle := self.obstacle(job, earlier):
-            return without_node(self._state, obstacle, Reason.OVERLAP)
+            return without_node(obstacle)
         run = _first(earlier)
         if run.job_version != job.version and self._placer.obstacle_of(run):
             return overlap_with(run.id)  # only the job's earlier definition lacks a node
         if script := self.script_of(run):
-            late = script.started_at - ready_at(run, job, self._facts.now, self._state.level)
+            late = script.started_at - ready_at(run, job, self._facts.now)
             is_current = run.node not in self._facts.quiet
             cause = f"started {max(0.0, late.total_seconds()):.1f} s late" if is_current else ""
         elif run.node is None:
@@ -139,7 +138,7 @@ class Deferrals:
     def _skip_for(
         self, scheduled_at: datetime, run: Run, job: Job, script: ScriptTime | None
     ) -> Skip | None:
-        return skip_for(scheduled_at, run, job, script, self._facts.now, level=self._state.level)
+        return skip_for(scheduled_at, run, job, script, self._facts.now)
 
     def _has_waited_too_long(self, run: Run) -> bool:
         return self._facts.now - max(run.due_at, run.decided_at) > DEFERRED_FOR
@@ -168,11 +167,9 @@ class Deferrals:
         return true_cause(self.delayed_by(job, earlier), [run])
 
 
-def without_node(state: ClusterState, obstacle: Obstacle, policy_reason: Reason) -> Skip:
+def without_node(obstacle: Obstacle) -> Skip:
     """Return the end of a run that the concurrency policy drops only because nodes are lacking."""
-    if state.has(Rule.NODE_OUTAGES):
-        return Skip(obstacle.reason, obstacle.text, RunState.MISSED)
-    return Skip(policy_reason, obstacle.text)
+    return Skip(obstacle.reason, obstacle.text, RunState.MISSED)
 
 
 def _first(runs: Sequence[Run]) -> Run:

@@ -6,7 +6,6 @@ from datetime import date, datetime, timedelta
 from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import business_date, day_start
@@ -132,7 +131,7 @@ def _may_use_backlog(state: ClusterState, job: Job) -> bool:
         return False
     if job.set_back and job.next_due and job.next_due <= job.set_back.until:
         return False  # ticks that occur a second time have other run IDs
-    return state.has(Rule.RECORD_BACKLOG)
+    return True
 
 
 def due_ticks(

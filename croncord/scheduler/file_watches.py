@@ -6,7 +6,6 @@ from itertools import islice
 from typing import Final
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.protocol.file_checks import FileQuery, JobWatch, RunWatch, status_key
@@ -66,8 +65,6 @@ def unpin_runs(
     state: ClusterState, facts: PlannerInput, unreachable: frozenset[str], limit: int
 ) -> UnpinRuns | None:
     """Return a command if runs depend on the files of a node that is down, drained or removed."""
-    if not state.has(Rule.FILES_LEAVE_NODES):
-        return None
     run_ids: list[str] = []
     for name, by_files in state.waits.pinned.items():
         node = state.nodes.get(name)

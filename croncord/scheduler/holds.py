@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from croncord.domain.calendars import DAYS_AHEAD
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import join_names
 from croncord.domain.runs.gates import gates_of
@@ -86,7 +85,7 @@ class Holds:
 
     def _closed_by(self, run: Run) -> str:
         job = self._state.jobs.get(run.job_id)
-        if job is None or not job.spec.calendars or not self._state.has(Rule.CALENDARS_HOLD):
+        if job is None or not job.spec.calendars:
             return ""
         if gates_of(run).calendar == "ignored":
             return ""

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError
 from croncord.state.cluster.feature_level import RaiseLevel, next_level
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -74,7 +74,7 @@ class LevelKeeper:
     def _is_record_outdated(self) -> bool:
         state = self._replica.state
         me = state.nodes.get(self._name)
-        if not state.has(Rule.NODES_REPORT_LEVEL) or me is None or me.joining:
+        if me is None or me.joining:
             return False
         return me.level != LEVEL or (not me.boot and bool(self._boot))
 

@@ -289,7 +289,7 @@ class HostCatchUps:
         decision = Decision(
             run_id=run_id(job.id, tick, f"catch-up {now.isoformat()}"),
             nominal_time=tick,
-            business_date=date_for_command(self._state.level, job.spec, tick),
+            business_date=date_for_command(job.spec, tick),
             due_at=now,
             trigger=Trigger.CATCH_UP,
             state=RunState.PENDING,

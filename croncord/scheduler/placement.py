@@ -81,7 +81,7 @@ class Placer:
         if not required_capabilities(job.spec, state.secrets):
             return []
         nodes = named_nodes(job.spec.target, state.nodes)
-        expected = (it for it in nodes if is_expected(job, it, state))
+        expected = (it for it in nodes if is_expected(job, it))
         return [it for it in expected if not may_run(job, it, state.secrets)]
 
     def obstacle_for(self, job: Job, target: str = "") -> Obstacle | None:

@@ -14,7 +14,6 @@ from typing import Final
 import msgspec
 
 from croncord.domain.delegation import REPORT_WITHIN
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.domain.runs.record import Run
@@ -257,7 +256,7 @@ def assign_along(
     node, run_id = placed.node, request.run_id
     assignment = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
-    may_claim = state.has(Rule.CLAIM_MANUAL_RUNS) and node in facts.answering
+    may_claim = node in facts.answering
     if not may_claim or _may_overlap_lost_run(state, job):
         return (assign,)
     claims = (Claim(run_id=run_id, attempt=1),)
@@ -316,8 +315,6 @@ def early_claims(
 
     `ahead` is at most one second. A run that is claimed for a host that has just failed becomes `lost`.
     """
-    if not state.has(Rule.CLAIM_DUE_RUNS):
-        return []
     claims: dict[str, list[Claim]] = defaultdict(list)
     for job, run_id, node in _due_assignments(state, command, until=command.at + ahead):
         if node in facts.answering and not _may_still_run(state, job, node):

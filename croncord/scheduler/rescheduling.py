@@ -7,7 +7,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
@@ -27,7 +26,7 @@ from croncord.state.tables.recent_runs import RECENT_KEPT
 
 def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> RescheduleJobs | None:
     """Return the command that reschedules up to `limit` jobs; None if none is needed."""
-    if facts.set_back_at is None or not state.has(Rule.CLOCK_RESCHEDULING):
+    if facts.set_back_at is None:
         return None
     now = facts.now
     ahead = tuple(islice(_next_ticks(state, now), limit))
@@ -92,16 +91,16 @@ def resumption(
         job_version=job.version,
         due=job.next_due,
         next_due=timetable.first_after(until),
-        decisions=(_not_repeated(state, job, job.next_due, until),) if has_record else (),
+        decisions=(_not_repeated(job, job.next_due, until),) if has_record else (),
         calendar_revision=calendar_revision(state, job.spec),
     )
 
 
-def _not_repeated(state: ClusterState, job: Job, tick: datetime, until: datetime) -> Decision:
+def _not_repeated(job: Job, tick: datetime, until: datetime) -> Decision:
     return Decision(
         run_id=tick_run_id(job, tick),
         nominal_time=tick,
-        business_date=date_for_command(state.level, job.spec, tick),
+        business_date=date_for_command(job.spec, tick),
         due_at=tick,
         trigger=Trigger.SCHEDULE,
         state=RunState.SKIPPED,

@@ -8,7 +8,6 @@ A run is also stranded if its node fails after the edit. One whose nodes are onl
 from collections.abc import Iterator
 from itertools import islice
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -99,7 +98,7 @@ class StrandedRuns:
             state=RunState.MISSED,
             reason=obstacle.reason,
             detail=f"{obstacle.text}; the run cannot use the edited job, because {conflict}",
-            is_outdated=self._state.has(Rule.REQUEUE_RUNS),
+            is_outdated=True,
         )
 
     def _conflict(self, run: Run, old: Job, job: Job) -> str:
@@ -119,8 +118,6 @@ class StrandedRuns:
             return f"it was approved for version {old.version}"
         if names := self._changed_fields(run, old, job):
             return f"{join_names(names)} changed"
-        if not self._state.has(Rule.REQUEUE_RUNS):
-            return "not all nodes have been upgraded"
         return lost_variables(self._state, job, run)
 
     def _changed_fields(self, run: Run, old: Job, job: Job) -> set[str]:

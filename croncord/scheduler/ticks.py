@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.scheduled_times import due_at, with_omission
 from croncord.domain.jobs.timetable import Timetable
@@ -191,7 +190,7 @@ class _JobTicks:
 
     def _business_date(self, tick: datetime) -> date | None:
         as_of = self._timetable.schedule.rules_as_of(tick)
-        return date_for_command(self._state.level, self._job.spec, tick, as_of)
+        return date_for_command(self._job.spec, tick, as_of)
 
     def _is_open(self, tick: datetime) -> bool:
         return self._timetable.allows(tick)
@@ -235,7 +234,7 @@ class _JobTicks:
     def _group_skip(self, reason: Reason) -> Skip:
         is_idle = not self._state.runs_with_node(self._job.id)
         if is_idle and (obstacle := self._placer.obstacle_for(self._job)):
-            return without_node(self._state, obstacle, reason)
+            return without_node(obstacle)
         return Skip(reason, f"the group of run {self._blocking_run['']} was still active")
 
     def _obstacle_text(self, target: str) -> str:
@@ -281,7 +280,7 @@ class _JobTicks:
         # These runs would not be in the queue when the grace period ends.
         if job.spec.wait_for or node.name in state.delegations.of_job(job.id):
             return False
-        return state.has(Rule.NODE_OUTAGES) and self._placer.may_be_restarting(node)
+        return self._placer.may_be_restarting(node)
 
     def _has_stalled(self, node: Node) -> bool:
         """Whether an ephemeral worker has not claimed a run, so that the next would be dropped.
@@ -370,32 +369,28 @@ class _JobTicks:
         if turn is _Turn.QUEUE:
             return _Queued(detail=detail)
         # The previous script may have ended in time, with its result still on the way.
-        if turn is _Turn.OVERLAP and self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
+        if turn is _Turn.OVERLAP:
             reason, detail = self._deferred_for(target) or (None, detail)
             return _Queued(reason, detail, is_deferred=True)
         return Skip(_SKIP_REASONS[turn], detail)
 
     def _starts_in_blackout(self, starts_at: datetime) -> bool:
         """Whether jitter or a late start moves a run to a time at which it will be held."""
-        if not self._timetable.calendars or not self._state.has(Rule.CALENDARS_HOLD):
+        if not self._timetable.calendars:
             return False
         return not self._is_open(max(starts_at, self._lateness.now))
 
     def _deferred_for(self, target: str) -> Obstacle | None:
         """Return the obstacle that a deferred run records; see `true_cause`."""
-        if not self._state.has(Rule.NODE_OUTAGES):
-            return None
         return self._deferrals.obstacle(self._job, self._earlier[target])
 
     def _skip(self, tick: datetime, target: str, *, turn: _Turn, is_late: bool) -> Skip | None:
         """Return the skip based on actual script times; None keeps the policy's verdict."""
         job, deferrals = self._job, self._deferrals
-        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
-            return None
         if turn is _Turn.QUEUE_FULL:
             # The queue has filled because the job's node is down, not because its script is slow.
             if obstacle := deferrals.obstacle(job, self._earlier[target]):
-                return without_node(self._state, obstacle, Reason.QUEUE_FULL)
+                return without_node(obstacle)
             return self._delay(target) if self._is_queue_delayed(target) else None
         if job.spec.overlap != "skip" or turn is _Turn.QUEUE:
             return None

@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.jobs.file_pattern import has_date
 from croncord.domain.model import Job
@@ -66,9 +65,9 @@ def _with_ended_date(state: ClusterState, now: datetime) -> Iterator[Run]:
             yield run
 
 
-def _takes_date_of_file(state: ClusterState, job: Job, run: Run, wait: Wait) -> bool:
+def _takes_date_of_file(job: Job, run: Run, wait: Wait) -> bool:
     """Whether the run is for whichever file comes next, and not for a date."""
-    if not state.has(Rule.DATE_OF_FILE) or after_end_seconds(job.spec.schedule) is None:
+    if after_end_seconds(job.spec.schedule) is None:
         return False
     if run.is_date_given or may_be_for_the_past(run) or wait.continues_work:
         return False
@@ -82,9 +81,9 @@ def _takes_date_of_file(state: ClusterState, job: Job, run: Run, wait: Wait) -> 
 def _plan(
     state: ClusterState, dates: AwaitedDates, job: Job, run: Run, wait: Wait, *, now: datetime
 ) -> WaitPlan:
-    own = run.business_date or business_date(job.spec, run.nominal_time, state.level)
+    own = run.business_date or business_date(job.spec, run.nominal_time)
     date_ends_at = None
-    if _takes_date_of_file(state, job, run, wait):
+    if _takes_date_of_file(job, run, wait):
         own = business_date(job.spec, max(now, run.nominal_time))
         date_ends_at = day_start(job.spec, own + _DAY)
     days: list[AwaitedDay | None] = []

@@ -9,7 +9,6 @@ from datetime import datetime
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.schedule.kinds import to_seconds
 from croncord.schedule.zone_files import newer_host_release, parse_zone
@@ -90,8 +89,7 @@ class ZoneKeeper:
         with contextlib.ExitStack() as subscriptions:
             subscriptions.callback(self._replica.subscribe(self._on_applied))
             subscriptions.callback(self._replica.on_restored(self._use_rules))
-            # Members of earlier releases know only the bundled rules.
-            RULES.use_host(newer_host_release() if self._is_supported() else None)
+            RULES.use_host(newer_host_release())
             self._use_rules()
             while True:
                 self._wakeup.clear()
@@ -112,8 +110,6 @@ class ZoneKeeper:
             self._has_shared = True
 
     async def share(self) -> None:
-        if not self._is_supported():
-            return
         async with self._lock:
             state = self._replica.state
             zones = {*ZONE_RULES.of(state), *self._zones_in_use(state)}
@@ -133,9 +129,6 @@ class ZoneKeeper:
         if report := state.notify_rule.report:
             zones.add(report.timezone)
         return zones - UTC_NAMES
-
-    def _is_supported(self) -> bool:
-        return self._replica.state.has(Rule.SHARED_ZONE_RULES)
 
     def _use_rules(self) -> None:
         use_rules_of(self._replica.state)

@@ -16,7 +16,6 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope, Secret
 from croncord.domain.deleted_job import KEPT_FOR, DeletedJob
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.misread_values import misread_errors
 from croncord.domain.jobs.validation import composed, look_alike_errors
 from croncord.domain.model import Job, JobSpec
@@ -108,8 +107,6 @@ class DeletedJobs:
             f"Deleted jobs are purged after {KEPT_FOR.days} days. List the remaining ones with "
             "`croncord job deleted`."
         )
-        if not self._state.has(Rule.JOB_IDENTITY):
-            hint = "The cluster keeps deleted jobs only after its upgrade is finished."
         raise NotFound(f"deleted job {ref[:128]!r} not found", hint=hint)
 
     @cached_property

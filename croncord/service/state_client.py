@@ -18,7 +18,6 @@ import msgspec
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.errors import (
     Conflict,
@@ -184,7 +183,7 @@ class StateClient:
 
     def admin_token_of(self, by: str) -> str:
         """Return this node's name if `by` is its local admin token (feature level 4 and up)."""
-        is_named = by == ADMIN_TOKEN_ACTOR and self.state.has(Rule.AUDIT_DETAILS)
+        is_named = by == ADMIN_TOKEN_ACTOR
         return self.replica.status().name if is_named else ""
 
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
@@ -300,15 +299,12 @@ class StateClient:
         return [*self._vault.digests(canonical(["secret", ascii(request.identity), salt]))]
 
     def _request_id(self, request: RepeatableRequest, plain: bytes) -> bytes:
-        """Return the full ID of a change. Raises Invalid if the key was used with other content.
-
-        Below feature level 4 the ID ignores the content, because a retry may reach an older node.
-        """
+        """Return the full ID of a change. Raises Invalid if the key was used with other content."""
         digests = self._vault.digests(request.content.digest()) if self._vault else ()
         variants = [with_content(plain, digest) for digest in digests]
         applied = self.replica.applied_variant(plain)
         if applied is None:
-            return variants[0] if variants and self.state.has(Rule.REQUEST_DIGESTS) else plain
+            return variants[0] if variants else plain
         if applied not in (plain, *variants):
             raise key_reused()
         return applied

@@ -3,12 +3,11 @@
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.delegations.owners import settle_delegations
 from croncord.state.groups.fan_out_data import evict_finished
 from croncord.state.groups.turns import advance_groups
-from croncord.state.state import ClusterState, Outcome, R_co, refuse
+from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.job_conditions import advance_waits
 
 _FIRST_YEAR, _END_YEAR = 1970, 2200
@@ -34,15 +33,7 @@ def apply(state: ClusterState, command: Command) -> Outcome:
             outcome = replace(outcome, rows=(*outcome.rows, *rows))
     for flow_id in {row.flow_id for row in outcome.rows}:
         evict_finished(state, flow_id)
-    return as_worded(state, outcome)
-
-
-def as_worded(state: ClusterState, outcome: Outcome[R_co]) -> Outcome[R_co]:
-    """Return the outcome with the rejection message of the cluster's feature level."""
-    if outcome.refusal is None or not outcome.old_message:
-        return outcome
-    message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)
-    return refuse(outcome.refusal.code, message, outcome.refusal.field)
+    return outcome
 
 
 def _refuse_stale_term(state: ClusterState, command: Command) -> Outcome | None:
@@ -53,7 +44,6 @@ def _refuse_stale_term(state: ClusterState, command: Command) -> Outcome | None:
         return refuse(
             "stale_term",
             f"the leader has changed: Raft term {command.term} was replaced by term {state.term}",
-            before=f"term {command.term} ended; term {state.term} decides",
         )
     state.term = command.term
     return None

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.auth.credentials import Token, User
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Container, JobSpec, script_sha256
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome
@@ -25,8 +24,6 @@ _ESCAPED_CHARACTER: Final = re.compile(
 
 class RecordEvent(Command[None], frozen=True, kw_only=True, tag="RecordEvent"):
     """Add an audit entry for an event that changes nothing, such as a sign-in or a download."""
-
-    needs_level = 4
 
     action: str
     subject: str
@@ -45,7 +42,7 @@ def audit_entry(
 ) -> AuditEntry | None:
     """Return the audit entry for a just-applied command, or None for an internal command."""
     text = command.audit(state, outcome)
-    return None if text is None else _entry(state, index, command, outcome, text)
+    return None if text is None else _entry(index, command, outcome, text)
 
 
 def audit_entries(
@@ -55,13 +52,11 @@ def audit_entries(
     own = audit_entry(state, index, command, outcome)
     entries = [own] if own else []
     for number, step in enumerate(outcome.steps, 1):
-        entries.append(replace(_entry(state, index, command, outcome, step.audit), step=number))
+        entries.append(replace(_entry(index, command, outcome, step.audit), step=number))
     return entries
 
 
-def _entry(
-    state: ClusterState, index: int, command: Command, outcome: Outcome, text: AuditText
-) -> AuditEntry:
+def _entry(index: int, command: Command, outcome: Outcome, text: AuditText) -> AuditEntry:
     names_node = command.admin_token_of and command.by == ADMIN_TOKEN_ACTOR
     token = f"admin token of {command.admin_token_of}" if names_node else ""
     detail = "; ".join(filter(None, (token, text.detail)))
@@ -73,26 +68,24 @@ def _entry(
         action=text.action,
         subject=text.subject,
         job_id=text.job_id,
-        detail=shorten(detail, _DETAIL_MAX if state.has(Rule.AUDIT_DETAILS) else 4 * _TEXT_MAX),
-        outcome="" if outcome.refusal is None else _reason(state, outcome.refusal.message),
+        detail=shorten(detail, _DETAIL_MAX),
+        outcome="" if outcome.refusal is None else _reason(outcome.refusal.message),
     )
 
 
 def chained(state: ClusterState, entry: AuditEntry) -> AuditEntry:
     """Return the entry as it is stored: from feature level 4 on, as the new head of the chain."""
-    if state.has(Rule.AUDIT_CHAIN):
-        state.audit_head, entry = append(state.audit_head, entry)
+    state.audit_head, entry = append(state.audit_head, entry)
     return entry
 
 
-def _reason(state: ClusterState, message: str) -> str:
+def _reason(message: str) -> str:
     """Return a rejection message that is the same on every Python version.
 
     The hash chain depends on this, and `repr` escapes the characters that its version's Unicode
     tables do not know.
     """
-    if state.has(Rule.AUDIT_UNESCAPED):
-        message = _ESCAPED_CHARACTER.sub(lambda found: chr(int(found[1] or found[2], 16)), message)
+    message = _ESCAPED_CHARACTER.sub(lambda found: chr(int(found[1] or found[2], 16)), message)
     return shorten(message)
 
 

@@ -14,7 +14,6 @@ from croncord.domain.calendar_model import (
     CalendarSpec,
     Period,
 )
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Name, join_names
 from croncord.domain.notifications.model import Notification
 from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
@@ -34,16 +33,14 @@ class PutCalendar(Command[Calendar], frozen=True, kw_only=True, tag="PutCalendar
     """Create or replace a calendar. Runs that are already scheduled are not affected."""
 
     calendar: CalendarSpec
-    source: Annotated[CalendarSource | None, since(2)] = None
-    moves: Annotated[tuple[JobMove, ...], since(4)] = ()
+    source: CalendarSource | None = None
+    moves: tuple[JobMove, ...] = ()
 
     def apply(self, state: ClusterState) -> Outcome[Calendar]:
         name = self.calendar.name
         if name not in state.calendars and len(state.calendars) >= CALENDARS_MAX:
             return refuse(
-                "conflict",
-                f"the limit of {CALENDARS_MAX} calendars is reached; delete one first",
-                before=f"there are {CALENDARS_MAX} calendars already",
+                "conflict", f"the limit of {CALENDARS_MAX} calendars is reached; delete one first"
             )
         if not are_current(state, name, self.moves):
             return OUTDATED
@@ -91,15 +88,13 @@ class DeleteCalendar(Command[Calendar], frozen=True, kw_only=True, tag="DeleteCa
 class RecordCalendar(LeaderCommand[Calendar], frozen=True, kw_only=True, tag="RecordCalendar"):
     """Record the result of fetching a calendar's URL."""
 
-    needs_level = 2
-
     name: Name
     sealed: bytes
     """The encrypted URL that was fetched. The calendar's URL may have changed since."""
     periods: Annotated[tuple[Period, ...], msgspec.Meta(max_length=PERIODS_MAX)] | None = None
     """None keeps the current periods."""
     error: str = ""
-    moves: Annotated[tuple[JobMove, ...], since(4)] = ()
+    moves: tuple[JobMove, ...] = ()
 
     def apply(self, state: ClusterState) -> Outcome[Calendar]:
         """Store the periods fetched from a calendar's URL.
@@ -109,11 +104,7 @@ class RecordCalendar(LeaderCommand[Calendar], frozen=True, kw_only=True, tag="Re
         calendar = state.calendars.get(self.name)
         source = None if calendar is None else calendar.source
         if calendar is None or source is None or source.sealed != self.sealed:
-            return refuse(
-                "conflict",
-                "the calendar's URL has changed",
-                before="the calendar is not read from that address any more",
-            )
+            return refuse("conflict", "the calendar's URL has changed")
         failures = source.failures + 1 if self.error else 0
         tried = msgspec.structs.replace(
             source,
@@ -150,4 +141,4 @@ class RecordCalendar(LeaderCommand[Calendar], frozen=True, kw_only=True, tag="Re
 
 def _next_revision(state: ClusterState, name: str) -> int:
     old = state.calendars.get(name)
-    return old.revision + 1 if old is not None and state.has(Rule.CALENDAR_REVISIONS) else 0
+    return old.revision + 1 if old is not None else 0

@@ -3,12 +3,12 @@
 
 import re
 from collections.abc import Iterable
-from typing import Annotated, Any, ClassVar, Generic, get_args
+from typing import Any, ClassVar, Generic, get_args
 
 import msgspec
 
 from croncord.domain.audit.entry import AuditText as AuditText  # noqa: PLC0414 - for commands
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.model import Instant
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState, Outcome, R_co
@@ -30,7 +30,7 @@ class Command(
     The type argument is the type of its result, as in `Command[Job]`.
     """
 
-    needs_level: ClassVar[int] = 1
+    needs_level: ClassVar[int] = OLDEST_LEVEL
     """The minimum feature level at which it may be proposed; see
     `croncord.domain.feature_level`."""
     is_audited: ClassVar[bool] = True
@@ -44,7 +44,7 @@ class Command(
     """The actor: `user:ada`, `token:deploy`, `node:n1`, or empty for the cluster itself."""
     address: str = ""
     """The client address, for the audit log; empty if no request caused the command."""
-    admin_token_of: Annotated[str, since(4)] = ""
+    admin_token_of: str = ""
     """The node whose local admin token made the request, for the audit log."""
 
     @classmethod

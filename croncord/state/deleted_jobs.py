@@ -13,7 +13,6 @@ from croncord.state.failures import recording
 from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.failures.giving_up import GIVEN_UP
 from croncord.state.notifications.job_changes import restore_alert_state
-from croncord.state.notifications.level_6_repeats import repeat_after_undo
 from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import PAUSE_DETAILS
 from croncord.state.runs.after_end import start_delay
@@ -72,7 +71,6 @@ def bring_back(state: ClusterState, job: Job, at: datetime) -> None:
     _count_runs_since_deletion(state, summary, at)
     _reopen_reconnected_runs(state, job.id, summary)
     state.waits.mark(job.id)
-    repeat_after_undo(state, job, at)
 
 
 def _restore_failures(state: ClusterState, job_id: str, summary: RunSummary, at: datetime) -> None:
@@ -128,7 +126,6 @@ def forget_job(state: ClusterState, job_id: str) -> None:
 class PurgeJobs(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="PurgeJobs"):
     """Discard deleted jobs for good. The value is the IDs of those that were still kept."""
 
-    needs_level = 5
     is_slow = True
 
     job_ids: tuple[str, ...]

@@ -1,8 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Heartbeat monitoring: the pings with which external jobs report their runs.
-
-Below feature level 4, a ping is a `ReportRun`.
-"""
+"""Heartbeat monitoring: the pings with which external jobs report their runs."""
 
 from collections.abc import Mapping
 from datetime import date, datetime
@@ -63,7 +60,6 @@ PingEvent = Literal["start", "log", "success", "failure"]
 class RecordPing(Command[Run | None], frozen=True, kw_only=True, tag="RecordPing"):
     """Record a request to a ping URL."""
 
-    needs_level = 4
     is_audited = False
 
     job_id: str
@@ -96,7 +92,6 @@ class RecordPing(Command[Run | None], frozen=True, kw_only=True, tag="RecordPing
 class AttachPingLog(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="AttachPingLog"):
     """Add the log that a node has stored to the record of an external run."""
 
-    needs_level = 4
     is_audited = False
 
     run: Run
@@ -123,8 +118,6 @@ class PingUrlCheck(Part, frozen=True, kw_only=True):
 
 class CheckExternalRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="CheckExternalRuns"):
     """Send the alerts of overdue external runs, and end those that have timed out."""
-
-    needs_level = 4
 
     checks: tuple[PingUrlCheck, ...]
 
@@ -153,8 +146,6 @@ class MissedPing(Part, frozen=True, kw_only=True):
 
 class RecordMissedPings(LeaderCommand[None], frozen=True, kw_only=True, tag="RecordMissedPings"):
     """Add missed runs to the run history, and nothing else: the late alert reports the problem."""
-
-    needs_level = 6
 
     pings: tuple[MissedPing, ...]
     """Oldest first for each job."""
@@ -309,7 +300,7 @@ class _Tracker:
         wanted = kinds_of(job, state.notify_rule)
         alerted = with_alert(alert_state, "", "too_long", due=row.nominal_time, wanted=wanted)
         if deadline is not None:
-            alerted = with_missed_deadline(state, alerted, deadline.at)
+            alerted = with_missed_deadline(alerted, deadline.at)
         store_alert_state(state, job.id, alert_state, alerted)
 
     def _time_out(self, run: ActiveRun, detail: str) -> None:
@@ -373,9 +364,8 @@ def _excerpt(text: str) -> str:
 
 
 class ReportRun(Command[Run | None], frozen=True, kw_only=True, tag="ReportRun"):
-    """Report the start or result of an external job."""
+    """A ping that a log of level 7 can hold: 0.7.0 proposes it while it is catching up."""
 
-    needs_level = 2
     is_audited = False
 
     job_id: str
@@ -384,12 +374,9 @@ class ReportRun(Command[Run | None], frozen=True, kw_only=True, tag="ReportRun")
     exit_code: int | None = None
 
     def apply(self, state: ClusterState) -> Outcome[Run | None]:
-        """Record a ping below feature level 4, where only the last start is remembered."""
         url = find_ping_url(state, self.job_id, self.address_id)
         if url is None:
-            return refuse(
-                "not_found", "the ping URL was revoked", before="the address was withdrawn"
-            )
+            return refuse("not_found", "the ping URL was revoked")
         job, address = url
         at, is_start = self.at, self.event == "start"
         use_job_address(state, job.id, address.id, used_at=at, begun_at=at if is_start else None)

@@ -3,12 +3,11 @@
 
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Annotated, Never
+from typing import Never
 
 import msgspec
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
 from croncord.domain.model import (
     Instant,
@@ -33,7 +32,6 @@ from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.interning import with_shared_text
 from croncord.state.notifications.alerts import unknown_channel
 from croncord.state.notifications.job_changes import reset_alerts
-from croncord.state.notifications.level_6_repeats import repeat_after_edit
 from croncord.state.quiet.table import (
     audit_detail,
     clear_pause_end,
@@ -91,24 +89,24 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
     expect_version: int | None = None
     must_exist: bool = False
     """Do not create the job, which may have been deleted since the read."""
-    decided_until: Annotated[Instant | None, since(3)] = None
+    decided_until: Instant | None = None
     """The job's `decided_until` when `next_due` was computed."""
-    needs_own_user: Annotated[bool, since(4)] = False
-    foreign_tags: Annotated[tuple[str, ...], since(4)] = ()
+    needs_own_user: bool = False
+    foreign_tags: tuple[str, ...] = ()
     """See `JobRights`."""
-    resumes: Annotated[tuple[str, ...], since(4)] = ()
+    resumes: tuple[str, ...] = ()
     """Names of upstream jobs whose suspended dependencies count again."""
-    keeps_downstream: Annotated[tuple[str, ...] | None, since(4)] = None
+    keeps_downstream: tuple[str, ...] | None = None
     """If set, the dependencies on this job are suspended, except in the jobs with these IDs."""
-    calendar_revision: Annotated[int, since(4)] = 0
+    calendar_revision: int = 0
     """Of the business calendars from which `next_due` was computed."""
-    move: Annotated[JobMove | None, since(4)] = None
+    move: JobMove | None = None
     """For an existing job whose times can depend on business days."""
-    override: Annotated[str, since(4)] = ""
+    override: str = ""
     """The reason for changing a job that a source manages."""
-    keeps_paused: Annotated[bool, since(4)] = False
+    keeps_paused: bool = False
     """Ignore `spec.paused` for an existing job."""
-    restores: Annotated[bool, since(5)] = False
+    restores: bool = False
     """Continue the deleted job that has this ID, with this definition."""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
@@ -119,9 +117,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         """Reject an invalid change. This also runs on a `DraftState`, which has few tables."""
         old = state.jobs.get(self.job_id)
         if old is None and self.must_exist:
-            return refuse(
-                "not_found", "the job no longer exists", before="the job was deleted meanwhile"
-            )
+            return refuse("not_found", "the job no longer exists")
         if self.restores and self.job_id not in state.deleted_jobs:
             return refuse("version", "the deleted job was restored or purged by another request")
         if moving := refuse_during_handover(state, self.job_id):
@@ -139,7 +135,6 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
                 return refuse(
                     "version",
                     f"the job is at version {version}, but your change is based on version {self.expect_version}",
-                    before=f"the job is at version {version}, the change was made to {self.expect_version}",
                 )
         return None
 
@@ -157,7 +152,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         had_pause_end = self._remove_pause_end(state)
         if old is None:
             return self._save(state, self._new_job(), old=None, held_runs=())
-        spec = _following_own_rename(state, self.spec, old)
+        spec = _following_own_rename(self.spec, old)
         if self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
         if not had_pause_end and self._changes_nothing(state, old, spec):
@@ -217,7 +212,6 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             suspend_downstream(state, job, downstream.difference(self.keeps_downstream))
         rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, job.spec)
-        repeat_after_edit(state, job, old, self.at)
         rows += update_held_runs(state, job, held_runs, self)
         return Outcome(job, rows=tuple(rows), steps=turn_off_upstream(state, job, self))
 
@@ -241,8 +235,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
 
     def _changes_nothing(self, state: ClusterState, old: Job, spec: JobSpec) -> bool:
         """Compare the rights too: a save can lift a restriction or resume a dependency."""
-        is_same = (spec, _rights(old, self)) == (old.spec, old.rights)
-        return is_same and state.has(Rule.UNCHANGED_SAVES)
+        return (spec, _rights(old, self)) == (old.spec, old.rights)
 
     def _restore(self, state: ClusterState, deleted: DeletedJob) -> Job:
         """Store a deleted job again. Its scheduled times continue from now."""
@@ -302,7 +295,6 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             return refuse(
                 "behind",
                 "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
-                before="ticks of this moment are still being decided; try again",
             )
         is_same = self.calendar_revision == calendar_revision(state, self.spec)
         return None if is_same and (self.move is None or self.move.is_current(state)) else OUTDATED
@@ -325,11 +317,11 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
             detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
         before, after = kept[-1].spec, outcome.value.spec
-        if self.keeps_paused and state.has(Rule.UNCHANGED_SAVES):
+        if self.keeps_paused:
             before = msgspec.structs.replace(before, paused=after.paused)
         changes = _describe_changes(before, after)
         if not changes:  # the pause action and suspensions create no version to compare with
-            changes = "pause or permissions" if state.has(Rule.UNCHANGED_SAVES) else "nothing"
+            changes = "pause or permissions"
         detail = f"version {outcome.value.version}: {changes}"
         detail = _with_override(detail, self.override)
         return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
@@ -338,9 +330,9 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         return [] if outcome.is_unchanged else [job_event(outcome.value, "saved")]
 
 
-def _following_own_rename(state: ClusterState, spec: JobSpec, old: Job | None) -> JobSpec:
+def _following_own_rename(spec: JobSpec, old: Job | None) -> JobSpec:
     """Return the definition of a job that waits for its own previous date, with its new name."""
-    if old is None or not old.spec.waits_for_itself or not state.has(Rule.OWN_PREVIOUS_DATE):
+    if old is None or not old.spec.waits_for_itself:
         return spec
     return spec.with_upstream_renamed({old.name: spec.name})
 
@@ -394,15 +386,10 @@ def _repeats_time(state: ClusterState, command: PutJob) -> bool:
 
 def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome[Never] | None:
     """Reject name conflicts, references to missing objects and dependency cycles."""
-    spec = _following_own_rename(state, command.spec, old)
+    spec = _following_own_rename(command.spec, old)
     taken = state.job_named(spec.name)
     if taken is not None and taken.id != command.job_id:
-        return refuse(
-            "conflict",
-            f"job {spec.name!r} already exists",
-            "name",
-            before=f"a job named {spec.name!r} exists already",
-        )
+        return refuse("conflict", f"job {spec.name!r} already exists", "name")
     deleted = state.deleted_jobs.get(command.job_id) if command.restores else None
     earlier = deleted.job if deleted else old
     if unknown := _unknown_name(state, spec) or _unknown_awaited(state, spec, earlier):
@@ -412,10 +399,7 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
         return refuse("invalid", error, "secrets")
     if old is None:
         return _refuse_cycle(state, command.job_id, spec)
-    if state.has(Rule.RENAME_UPSTREAM_JOBS):
-        return _refuse_cycle(state, command.job_id, spec, former_name=old.name)
-    cycle = _refuse_cycle(state, command.job_id, spec)
-    return cycle or _refuse_rename_below_level_4(state, old, spec)
+    return _refuse_cycle(state, command.job_id, spec, former_name=old.name)
 
 
 def _refuse_cycle(
@@ -428,17 +412,7 @@ def _refuse_cycle(
         "invalid",
         f"would create a dependency cycle: {' after '.join(found)}",
         "wait_for" if found[1] in spec.awaited_jobs else "after",
-        before=f"jobs would wait for each other: {' after '.join(found)}",
     )
-
-
-def _refuse_rename_below_level_4(
-    state: ClusterState, old: Job, spec: JobSpec
-) -> Outcome[Never] | None:
-    """`extract` cannot be renamed while `load` depends on it."""
-    if old.name != spec.name and (jobs := downstream_clause(state, old)):
-        return refuse("conflict", f"{jobs}; change them before its name")
-    return None
 
 
 def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
@@ -484,9 +458,9 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
 
     job_id: str
     paused: bool
-    until: Annotated[Instant | None, since(6)] = None
+    until: Instant | None = None
     """Replaces the end time of an existing pause, also with None."""
-    note: Annotated[str, since(6)] = ""
+    note: str = ""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
         job = state.jobs.get(self.job_id)
@@ -499,7 +473,7 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
             state.put_job(job)
             job = update_next_due(state, job, self.at)
             reset_alerts(state, job, was, self.at)
-        elif self.paused and state.has(Rule.PAUSES_OUTLAST_FILES) and was_saved_paused(state, job):
+        elif self.paused and was_saved_paused(state, job):
             # Otherwise the next definition could end a pause that this caller relies on.
             job = msgspec.structs.replace(job, paused_at=self.at, paused_by=self.by)
             state.put_job(job)
@@ -521,11 +495,11 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
     job_id: str
     kill: bool = False
     expect_version: int | None = None
-    suspends: Annotated[tuple[str, ...], since(4)] = ()
+    suspends: tuple[str, ...] = ()
     """IDs of downstream jobs whose dependencies are suspended instead of preventing the deletion."""
-    override: Annotated[str, since(4)] = ""
+    override: str = ""
     """The reason for deleting a job that a source manages."""
-    deletion: Annotated[str, since(5)] = ""
+    deletion: str = ""
     """The ID of a bulk deletion, which can take several commands."""
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
@@ -548,11 +522,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
             return refusal
         suspends = frozenset(self.suspends)
         if jobs := downstream_clause(state, job, suspends):
-            return refuse(
-                "conflict",
-                f"{jobs}; edit or delete the downstream jobs first",
-                before=f"{jobs}; change or delete them first",
-            )
+            return refuse("conflict", f"{jobs}; edit or delete the downstream jobs first")
         return None
 
     def check_times(self, state: ClusterState) -> Outcome[Never] | None:
@@ -560,7 +530,6 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
             return refuse(
                 "behind",
                 "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
-                before="ticks that were due are still being decided; try again",
             )
         return None
 
@@ -572,8 +541,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
             rows += kill_runs_of_deleted(state, job, self)
         suspended = suspend_downstream(state, job, frozenset(self.suspends))
         last = state.jobs[job.id]  # skipping a run can set `next_due`
-        if state.has(Rule.JOB_IDENTITY):
-            keep_deleted(state, last, suspended, self, self.deletion)
+        keep_deleted(state, last, suspended, self, self.deletion)
         state.remove_job(last)
         track_deletion(state, job, self, self.override)
         if job.id not in state.deleted_jobs:

@@ -20,7 +20,6 @@ from typing import Protocol
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.scheduled_times import due_at
@@ -229,8 +228,7 @@ class Restoring:
                 state, ending.notified, at, is_tolerated=ending.is_tolerated, repairs=repairs
             )
         for delivery in [it for it in state.deliveries.values() if it.id not in self._queued]:
-            if state.has(Rule.PROBLEM_REPORTS):
-                note_received(state, delivery, at)
+            note_received(state, delivery, at)
             del state.deliveries[delivery.id]
 
     def _advance(self, job: Job) -> Iterator[list[Run]]:
@@ -389,8 +387,7 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
         state.nodes[node.name] = msgspec.structs.replace(node, only_for=only_for)
     for name in ephemeral:  # the others join again under their names, so their failures stay open
         close_for_former_nodes(state, state.failures.of_node(name))
-    if state.has(Rule.PROBLEM_REPORTS):
-        FIRST_CLUSTER_ID.of(state)[""] = incident_cluster_id(state)
+    FIRST_CLUSTER_ID.of(state)[""] = incident_cluster_id(state)
     state.cluster_id = beginning.cluster_id
     state.session_key = beginning.session_key
     state.join_tokens.clear()
@@ -409,11 +406,8 @@ def _restart_alerts(state: ClusterState, at: datetime) -> None:
     reset_alerts_after_restore(state, at)
     NEW_ALERTS.of(state).clear()
     ALERTED.of(state).clear()  # what the channels have received since the backup is unknown
-    if state.has(Rule.DERIVED_ALERTS):
-        for channel in state.channels:
-            forget_announcements(state, channel)
-    if not state.has(Rule.PROBLEM_REPORTS):
-        return
+    for channel in state.channels:
+        forget_announcements(state, channel)
     for job_id, since in late.items():
         job = state.jobs.get(job_id)
         if job and since:

@@ -28,9 +28,7 @@ class PutView(Command[None], frozen=True, kw_only=True, tag="PutView"):
             )
         if not own_views and len(state.views) >= OWNERS_MAX:
             return refuse(
-                "conflict",
-                f"the limit of {OWNERS_MAX} users with saved views is reached",
-                before=f"{OWNERS_MAX} people have views already",
+                "conflict", f"the limit of {OWNERS_MAX} users with saved views is reached"
             )
         state.views[self.by] = tuple(sorted((*kept, new), key=lambda v: (v.listing, v.name)))
         return Outcome()

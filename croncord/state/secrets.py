@@ -135,9 +135,7 @@ class PutSecret(Command[Secret], frozen=True, kw_only=True, tag="PutSecret"):
         name = self.secret.name
         if name not in state.secrets and len(state.secrets) >= SECRETS_MAX:
             return refuse(
-                "conflict",
-                f"the limit of {SECRETS_MAX} secrets is reached; delete one first",
-                before=f"there are {SECRETS_MAX} secrets already",
+                "conflict", f"the limit of {SECRETS_MAX} secrets is reached; delete one first"
             )
         state.secrets[name] = self.secret
         if self.secret.reference:

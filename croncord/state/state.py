@@ -20,7 +20,7 @@ from croncord.domain.audit.entry import AuditEntry, AuditText
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.calendar_model import Calendar
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job, SavedView
 from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.record import Run, WorkflowState
@@ -76,7 +76,6 @@ class Outcome(msgspec.Struct, Generic[R_co], frozen=True):
     """None if the command was rejected."""
     refusal: Refusal | None = None
     rows: tuple[Run, ...] = ()
-    old_message: str = ""
     steps: tuple[StepReport, ...] = ()
     audit_entries: tuple[AuditEntry, ...] = ()
     """Set for the replica's listeners."""
@@ -84,16 +83,18 @@ class Outcome(msgspec.Struct, Generic[R_co], frozen=True):
     """A job was saved as it already was, so there is no audit entry or event."""
 
 
-def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome[Never]:
-    """Reject a command. Below feature level 4, `apply` uses the message `before`, if given."""
-    return Outcome(refusal=Refusal(code, message, field), old_message=before)
+def refuse(code: str, message: str, field: str = "") -> Outcome[Never]:
+    """Reject a command."""
+    return Outcome(refusal=Refusal(code, message, field))
 
 
 class ClusterState(OpenRuns):
     """The replicated tables. Only `apply` changes them."""
 
-    def __init__(self, store: Store = in_memory) -> None:  # noqa: PLR0915 - one line for each table and index
+    def __init__(self, store: Store = in_memory, *, level: int = LEVEL) -> None:  # noqa: PLR0915 - one line for each table and index
         super().__init__()
+        self.level = level
+        """The cluster feature level; see `croncord.domain.feature_level`."""
         self.cluster_id = ""
         self.session_key = b""
         self.paused = False
@@ -159,21 +160,6 @@ class ClusterState(OpenRuns):
             if hasattr(self, declared.name):
                 raise TypeError(f"the table name {declared.name!r} is already in use")
             setattr(self, declared.name, Table(declared.kind))
-        self.level = 1
-
-    @property
-    def level(self) -> int:
-        """The cluster feature level; see `croncord.domain.feature_level`."""
-        return self._level
-
-    @level.setter
-    def level(self, level: int) -> None:
-        self._level = level
-        for table in self.tables().values():
-            if self.has(Rule.SORTED_DIGEST):
-                table.use_sorted_digest()
-            else:
-                table.use_unsorted_digest()
 
     def digest(self) -> str:
         """Return a hash of the state that is equal on nodes that applied the same commands.
@@ -504,8 +490,7 @@ class ClusterState(OpenRuns):
 
     def check(self) -> None:
         """Raise AssertionError when an invariant does not hold."""
-        fresh = ClusterState()
-        fresh.level = self.level
+        fresh = ClusterState(level=self.level)
         copies = fresh.tables()
         for name, table in self.tables().items():
             for key, value in table.items():

@@ -22,32 +22,24 @@ ADDRESSES_OF_JOB_MAX = 50
 class PutJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="PutJobAddress"):
     """Add a webhook or ping URL to a job."""
 
-    needs_level = 2
-
     job_id: str
     made: JobAddress
 
     def apply(self, state: ClusterState) -> Outcome[JobAddress]:
         made = self.made
         if self.job_id not in state.jobs:
-            return refuse(
-                "not_found", "the job no longer exists", before="the job was deleted meanwhile"
-            )
+            return refuse("not_found", "the job no longer exists")
         if made.purpose == "start" and (refusal := refuse_start(state.jobs[self.job_id].spec)):
             return refusal
         known = state.addresses.get(self.job_id, ())
         if any(address.name == made.name for address in known):
             return refuse(
-                "conflict",
-                f"the job already has a webhook or ping URL named {made.name!r}",
-                "name",
-                before=f"the job has an address named {made.name!r} already",
+                "conflict", f"the job already has a webhook or ping URL named {made.name!r}", "name"
             )
         if len(known) >= ADDRESSES_OF_JOB_MAX:
             return refuse(
                 "conflict",
                 f"the job has reached the limit of {len(known)} webhooks and ping URLs; revoke one first",
-                before=f"the job has {len(known)} addresses; withdraw one first",
             )
         state.addresses[self.job_id] = (*known, made)
         return Outcome(made)
@@ -59,8 +51,6 @@ class PutJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="PutJobA
 class WithdrawJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="WithdrawJobAddress"):
     """Revoke a job's webhook or ping URL."""
 
-    needs_level = 2
-
     job_id: str
     address_id: str
 
@@ -68,11 +58,7 @@ class WithdrawJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="Wi
         known = state.addresses.get(self.job_id, ())
         kept = tuple(address for address in known if address.id != self.address_id)
         if len(kept) == len(known):
-            return refuse(
-                "not_found",
-                "the job has no such webhook or ping URL",
-                before="the job has no such address",
-            )
+            return refuse("not_found", "the job has no such webhook or ping URL")
         if kept:
             state.addresses[self.job_id] = kept
         else:
@@ -107,8 +93,6 @@ def was_reported(address: JobAddress, now: datetime) -> bool:
 
 class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThrottling"):
     """Record that the rate limit rejected a request to a webhook or ping URL, and send an alert."""
-
-    needs_level = 4
 
     job_id: str
     address_id: str

@@ -25,11 +25,6 @@ def is_extended(expr: str) -> bool:
     return re.search(pattern, expr.lower()) is not None
 
 
-def needs_level_4(expr: str) -> bool:
-    """Whether only nodes of feature level 4 can parse `expr`. Pure, and never raises."""
-    return is_extended(expr) or is_after_end(expr)
-
-
 def after_end_seconds(exprs: Iterable[str]) -> int | None:
     """Return the delay of the `@after-end` among the expressions. Raises ScheduleError."""
     expr = next(filter(is_after_end, exprs), None)

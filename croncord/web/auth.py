@@ -16,7 +16,6 @@ from contextlib import contextmanager
 
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import Forbidden, NotReady, Unauthenticated
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS, derive
@@ -131,8 +130,7 @@ def page_token(request: web.Request, reader: Caller | None) -> str:
     """
     if reader is None:
         return ""
-    state = request.app[SERVICES].replica.state
-    if not reader.csrf or reader.session is None or not state.has(Rule.MASKED_CSRF_TOKENS):
+    if not reader.csrf or reader.session is None:
         return reader.csrf
     if _NONCE not in request:
         request[_NONCE] = secrets.token_urlsafe(_NONCE_CHARACTERS * 3 // 4)

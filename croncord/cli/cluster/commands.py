@@ -121,7 +121,7 @@ def _pause_fields(cluster: ClusterFacts) -> list[tuple[str, str]]:
 
 
 async def _pause(client: Transport, args: argparse.Namespace) -> None:
-    reply = await client.call(PAUSE_CLUSTER, ClusterPause(body=await quiet_body(client, args)))
+    reply = await client.call(PAUSE_CLUSTER, ClusterPause(body=quiet_body(args)))
     end = reply.value.paused_until
     until = f" until {fmt.absolute(end, datetime.now(UTC))}" if end else ""
     print_reply(args, reply, lambda _: echo(f"Cluster paused{until}. {PAUSE_EFFECT}"))

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from croncord.client.http import Transport
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError
 from croncord.operations import ReadInput
@@ -25,7 +24,7 @@ async def worker_checks(client: Transport, cluster: ClusterView) -> list[HealthC
     except CronCordError:
         return []
     workers = [node for node in cluster.nodes if node.role == "worker"]
-    checks = list(_key_checks(workers, policy, cluster.level.agreed))
+    checks = list(_key_checks(workers, policy))
     if workers and not checks:
         message = "every worker has its own key, and none has the cluster secret"
         checks = [HealthCheck(_KEYS, "ok", message)]
@@ -36,17 +35,13 @@ async def worker_checks(client: Transport, cluster: ClusterView) -> list[HealthC
     return checks
 
 
-def _key_checks(
-    workers: Sequence[NodeView], policy: NodeKeysView, level: int
-) -> Iterator[HealthCheck]:
+def _key_checks(workers: Sequence[NodeView], policy: NodeKeysView) -> Iterator[HealthCheck]:
     without_key = [it.name for it in workers if it.credential != "key"]
     holders = [it.name for it in workers if it.credential == "key" and it.has_cluster_secret]
     if without_key:
         yield _warning(
             f"these workers have no key and use the cluster secret: {named(without_key)}",
-            "A worker gets its key when it connects. Start these workers, or remove them."
-            if Rule.WORKER_KEYS.applies_at(level)
-            else "Finish the upgrade. Workers get their keys at cluster feature level 4.",
+            "A worker gets its key when it connects. Start these workers, or remove them.",
         )
     if holders:
         yield _warning(

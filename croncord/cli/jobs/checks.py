@@ -9,7 +9,7 @@ from croncord.cli import format as fmt
 from croncord.cli.output import note, paint, print_json
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
-from croncord.domain.fields import write_compatible
+from croncord.domain.fields import write_sparse
 from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.model import JobSpec, join_names
 from croncord.errors import CronCordError, NotFound, TooLarge
@@ -64,7 +64,7 @@ def _with_fitting_scripts(specs: Iterable[JobSpec]) -> list[Json]:
     """Return the jobs, without the scripts that could make the request too large."""
     jobs, bytes_left, omitted = [], _SCRIPT_BYTES_MAX, 0
     for spec in specs:
-        job, size = write_compatible(spec), len(msgspec.json.encode(spec.script))
+        job, size = write_sparse(spec), len(msgspec.json.encode(spec.script))
         # The node needs the script of a job that admins approve, because only they can change it.
         if size <= bytes_left or spec.approver == "admin":
             bytes_left -= size

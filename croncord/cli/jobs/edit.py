@@ -28,7 +28,7 @@ from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
-from croncord.domain.fields import write_compatible, write_fields
+from croncord.domain.fields import write_fields, write_sparse
 from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.source_model import managed_message
 from croncord.errors import ConfigError, CronCordError, JobManaged
@@ -264,4 +264,4 @@ def _read(text: str) -> dict[str, Any]:
         fields = parse(text, "TOML")
     except ValueError as e:
         raise ConfigError(f"invalid TOML: {e}") from e
-    return write_compatible(read_job(fields))
+    return write_sparse(read_job(fields))

@@ -61,7 +61,7 @@ async def reclaim(client: Transport, args: argparse.Namespace) -> int:
 
 
 async def pause(client: Transport, args: argparse.Namespace) -> int:
-    body = await quiet_body(client, args)
+    body = quiet_body(args)
     if not is_bulk(args):
         reply = await client.call(ops.PAUSE_JOB, ops.JobQuiet(job=args.jobs[0], body=body))
         await print_saved(client, reply, "Paused", as_json=args.json)
@@ -106,7 +106,7 @@ async def resume(client: Transport, args: argparse.Namespace) -> int:
 
 
 async def mute(client: Transport, args: argparse.Namespace) -> int:
-    body = await quiet_body(client, args)
+    body = quiet_body(args)
     if not is_bulk(args):
         reply = await client.call(ops.MUTE_JOB, ops.JobQuiet(job=args.jobs[0], body=body))
         print_reply(args, reply, _print_mute)

@@ -13,16 +13,13 @@ from croncord.cli.jobs.plan import plan_error
 from croncord.cli.jobs.plan_output import note_errors
 from croncord.cli.output import note
 from croncord.client.http import Transport
-from croncord.domain.feature_level import Rule
-from croncord.domain.fields import write_compatible
+from croncord.domain.fields import write_sparse
 from croncord.domain.jobs.validation import composed
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, TooLarge
 from croncord.jobfiles.plan import JobChange, in_saving_order
 from croncord.jobfiles.reader import JobFiles
-from croncord.operations import ReadInput
 from croncord.operations import job_plans as plans
 from croncord.operations import jobs as ops
-from croncord.operations.cluster import GET_CLUSTER
 
 
 async def plan_to_apply(
@@ -33,19 +30,15 @@ async def plan_to_apply(
         plan = (await client.call(plans.PLAN_JOBS, request)).value
     except (NotFound, Forbidden, TooLarge):
         plan = await local_plan(client, files, request)
-    if cause := await _why_not_atomic(client, plan):
+    if cause := _why_not_atomic(plan):
         plan = _job_by_job(plan, cause)
     return plan, not cause
 
 
-async def _why_not_atomic(client: Transport, plan: plans.Plan) -> str:
+def _why_not_atomic(plan: plans.Plan) -> str:
     changes = sum(it.change != "unchanged" for it in plan.items)
     if changes > plans.CHANGES_MAX:
         return f"more than {plans.CHANGES_MAX:,} jobs change"
-    if changes and not Rule.ATOMIC_PLANS.applies_at(
-        (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed
-    ):
-        return f"the cluster has not been upgraded to feature level {Rule.ATOMIC_PLANS.level}"
     return next((it.message for it in plan.errors if _is_over_limit(it)), "")
 
 
@@ -142,7 +135,7 @@ class Saving:
             deletion = ops.JobDeletion(job=change.name, override=self._override)
             await self._client.call(ops.DELETE_JOB, deletion, if_match=change.version)
         else:
-            body = write_compatible(change.spec)
+            body = write_sparse(change.spec)
             if not (change.spec.paused or change.name in self._pause_changes):
                 del body["paused"]
             if change.name in self._turned_off:

@@ -18,7 +18,7 @@ from croncord.client.http import Transport
 from croncord.client.waiting import (
     wait_until_ended,
 )
-from croncord.domain.fields import merge_patch, write_compatible
+from croncord.domain.fields import merge_patch, write_sparse
 from croncord.domain.jobs.field_text import parse_command
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
@@ -103,4 +103,4 @@ async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
         raise ConfigError(
             f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
         )
-    return write_compatible(jobs[0])
+    return write_sparse(jobs[0])

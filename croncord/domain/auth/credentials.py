@@ -10,7 +10,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Label, Name, Value, Variable
 from croncord.domain.repository_webhook import RepositoryHook
 
@@ -35,9 +34,9 @@ class Grant(Value, frozen=True, kw_only=True):
 
     role: JobRole = "viewer"
     tags: Tags = ()
-    run_as: Annotated[SystemUsers, since(2)] = ()
+    run_as: SystemUsers = ()
     """An operator's jobs run as one of these Unix users; empty: any but root and the daemon's user."""
-    run_on: Annotated[NodeLabels, since(2)] = ()
+    run_on: NodeLabels = ()
     """An operator's jobs run on nodes with all of these labels, and name them in their target."""
 
     def covers(self, tags: Collection[str]) -> bool:
@@ -86,14 +85,14 @@ class Token(Value, frozen=True, kw_only=True):
     expires_at: datetime | None = None
     grants: Grants = ()
     """If not empty, only these give access to jobs. Otherwise the role applies to all jobs."""
-    scopes: Annotated[Scopes, since(4, "approve", "plan")] = ()
+    scopes: Scopes = ()
     """Empty means everything that the role allows."""
     prefix: str = ""
     """The first characters of the key, for identification."""
     rotated_at: datetime | None = None
-    last_used_on: Annotated[str, since(4)] = ""
+    last_used_on: str = ""
     """The last day (UTC) on which it was used, as YYYY-MM-DD; empty if no use was recorded."""
-    owners: Annotated[tuple[str, ...], since(4)] = ()
+    owners: tuple[str, ...] = ()
     """The identities that it counts as in approvals; see `owners_of`."""
 
 
@@ -115,11 +114,11 @@ class JobAddress(Value, frozen=True, kw_only=True):
     used_at: Instant | None = None
     begun_at: Instant | None = None
     """Start of an external run whose end has not been reported yet."""
-    respect_pauses: Annotated[bool, since(4)] = False
+    respect_pauses: bool = False
     """Whether pauses, calendars and the job's start and end dates stop this webhook."""
-    repository: Annotated[RepositoryHook | None, since(4)] = None
+    repository: RepositoryHook | None = None
     """Set for a webhook that receives GitHub or GitLab events."""
-    throttled_at: Annotated[Instant | None, since(4)] = None
+    throttled_at: Instant | None = None
     """When the rate limit last rejected a request; updated at most once an hour."""
 
 
@@ -168,7 +167,7 @@ class Secret(Value, frozen=True, kw_only=True):
     """If not empty, only jobs with one of these tags may use the secret."""
     updated_at: datetime
     updated_by: str
-    reference: Annotated[str, since(4)] = ""
+    reference: str = ""
     """For an external secret: where nodes read the value. `sealed` and `key_id` are then empty."""
 
     def is_for(self, tags: Collection[str]) -> bool:

@@ -1,9 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Node eligibility: the job's target must match, and the node must accept the job.
-
-Below feature level 4 no node is reserved, ephemeral or without jobs, and no job requires a
-capability, so only the target counts.
-"""
+"""Node eligibility: the job's target must match, and the node must accept the job."""
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
@@ -16,7 +12,6 @@ from croncord.domain.capabilities import (
     required_capabilities,
     setting_for,
 )
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, Target, join_names
 from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches, named_nodes
@@ -24,9 +19,6 @@ from croncord.domain.runs.placement import matches, named_nodes
 
 class EligibilityTables(Protocol):
     """What eligibility reads of `croncord.state.state.ClusterState`."""
-
-    def has(self, rule: Rule) -> bool:
-        """Whether the cluster's feature level has the rule."""
 
     @property
     def nodes(self) -> Mapping[str, Node]:
@@ -56,10 +48,8 @@ def is_leaving(node: Node) -> bool:
     return bool(node.ephemeral_seconds) and (node.draining or not node.up)
 
 
-def is_expected(job: Job, node: Node, tables: EligibilityTables) -> bool:
+def is_expected(job: Job, node: Node) -> bool:
     """Return whether an every-node job must succeed on a node. Lacking a capability is no excuse."""
-    if not tables.has(Rule.UNABLE_NODES_MISS):
-        return may_run(job, node, tables.secrets)
     return matches(job.spec.target, node) and accepts(node, job.trusted_tags, NO_CAPABILITIES)
 
 
@@ -68,7 +58,7 @@ def expected_nodes(job: Job, tables: EligibilityTables) -> list[Node]:
     nodes = [it for it in named_nodes(job.spec.target, tables.nodes) if not is_leaving(it)]
     if not any(may_run(job, it, tables.secrets) for it in nodes):
         return []
-    return sorted((it for it in nodes if is_expected(job, it, tables)), key=lambda it: it.name)
+    return sorted((it for it in nodes if is_expected(job, it)), key=lambda it: it.name)
 
 
 def exclusions(

@@ -8,12 +8,11 @@ means. The manual states these rules.
 import datetime as dt
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from typing import Annotated, Final
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since as since_level
 from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
 from croncord.domain.model import AHEAD, Job, JobSpec, Value
 from croncord.domain.runs.gates import may_be_for_the_past
@@ -100,11 +99,11 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     before_loss: RunEntry | None = None
     """The run that a lost one has replaced, in case the node returns."""
     acknowledgment: Acknowledgment | None = None
-    cause: Annotated[str, since_level(6)] = ""
+    cause: str = ""
     """The `failure_digest` of its run; empty if unknown."""
-    has_recurred: Annotated[bool, since_level(6)] = False
+    has_recurred: bool = False
     """Whether the work has failed again since a user last acknowledged it."""
-    silence: Annotated[Silence | None, since_level(6)] = None
+    silence: Silence | None = None
     """Only a report closes such an entry. It hides no real failure of the same work."""
 
     @property

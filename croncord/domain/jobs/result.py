@@ -9,11 +9,10 @@ per node. Work that is still owed is in `croncord.domain.jobs.failures`.
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
-from typing import Annotated, Self
+from typing import Self
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.lifecycle import MaybeReason, RunState
@@ -87,11 +86,11 @@ class Acknowledgment(Value, frozen=True, kw_only=True):
     """The state of the run at that time. A lost run that turns out to have failed is a new failure."""
     by: str
     at: datetime
-    note: Annotated[str, since(6)] = ""
-    until: Annotated[Instant | None, since(7)] = None
-    any_error: Annotated[bool, since(7)] = False
+    note: str = ""
+    until: Instant | None = None
+    any_error: bool = False
     """It also covers the job's further failures, whatever their cause."""
-    is_routine: Annotated[bool, since(7)] = False
+    is_routine: bool = False
     """Whether a schedule was going to do the same work, apart from its date."""
 
     @property
@@ -185,7 +184,7 @@ def is_current_scope(scope: str, job: Job, tables: EligibilityTables) -> bool:
         return True
     is_per_node = overlap_scope(job.spec.target, scope) == scope
     node = tables.nodes.get(scope) if is_per_node else None
-    return node is not None and is_expected(job, node, tables)
+    return node is not None and is_expected(job, node)
 
 
 def was_never_due(run: Run) -> bool:

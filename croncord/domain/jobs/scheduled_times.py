@@ -5,7 +5,6 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from itertools import islice
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job
 from croncord.domain.runs.delays import with_jitter
 from croncord.schedule import compile_all
@@ -33,7 +32,7 @@ def omitted_since(detail: str) -> datetime | None:
 
 def due_at(job: Job, nominal_time: datetime) -> datetime:
     """Return the earliest start: the scheduled time plus the job's deterministic jitter."""
-    return with_jitter(job, nominal_time, LEVEL)
+    return with_jitter(job, nominal_time)
 
 
 @lru_cache(maxsize=20_000)

@@ -1,8 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Alerts and recoveries that a finished run causes, from feature level 4 on. Pure.
-
-`croncord.domain.notifications.routing.judge` is the rule below that feature level.
-"""
+"""Alerts and recoveries that a finished run causes. Pure."""
 
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
@@ -10,7 +7,6 @@ from typing import Final, NamedTuple, cast
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.lateness import with_success
@@ -43,20 +39,16 @@ def judge_run(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
-    owed: Owed | None,
-    level: int,
+    owed: Owed,
 ) -> AlertDecision:
     """Return the notifications for a finished run, and the job's alert state after it.
 
     `others` are the job's active and recent runs. They are read only if the decision needs them.
-    `owed` is None before `Rule.OPEN_FAILURES`, when each node has an alert of its own.
     """
     alert_state = without_run(alert_state, run.id)
     if run.state is RunState.SUCCEEDED:
-        return _judge_success(
-            run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed, level=level
-        )
-    scope = overlap_scope(job.spec.target, run.target) if owed is None else ""
+        return _judge_success(run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed)
+    scope = ""  # the whole job
     kind = alert_kind(run)
     if kind is None:  # it was skipped or killed
         if status(run).alert == "none":
@@ -65,31 +57,29 @@ def judge_run(
             if not _is_persistent(run, job, others, at):
                 return AlertDecision((), alert_state)
             if scope in alert_state.skipping:
-                return AlertDecision((), _with_further_skip(alert_state, scope, run, at, level))
+                return AlertDecision((), _with_further_skip(alert_state, scope, run, at))
             alert_state = msgspec.structs.replace(
                 alert_state, skipping=(*alert_state.skipping, scope)
             )
         kind = "missed"
     # The open failure knows better than a due time which success ends the alert.
-    opens_failure = owed is not None and status(run).owed == "always"
+    opens_failure = status(run).owed == "always"
     due = None if opens_failure else min(run.nominal_time, at)
     alert_state = with_alert(alert_state, scope, kind, due=due, wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), alert_state)
 
 
-def _with_further_skip(
-    alert_state: AlertState, scope: str, run: Run, at: datetime, level: int
-) -> AlertState:
+def _with_further_skip(alert_state: AlertState, scope: str, run: Run, at: datetime) -> AlertState:
     """Move the open alert on to this scheduled run, so that `precedes_skips` compares with it."""
     is_scheduled = gates_of(run).skip_alert == "persistent"
-    if not (is_scheduled and Rule.SKIPS_OUTLAST_EARLIER_RUNS.applies_at(level)):
+    if not is_scheduled:
         return alert_state
     due = min(run.nominal_time, at)
     newest = {scope: max(due, alert_state.trouble_due.get(scope, due))}
     return msgspec.structs.replace(alert_state, trouble_due=alert_state.trouble_due | newest)
 
 
-def precedes_skips(success: Run, alert_state: AlertState, at: datetime, level: int) -> bool:
+def precedes_skips(success: Run, alert_state: AlertState, at: datetime) -> bool:
     """Whether the run is from before the last of the repeated skips that have an open alert.
 
     The run that has waited for a lock succeeds, but those that were skipped meanwhile stay undone.
@@ -97,7 +87,7 @@ def precedes_skips(success: Run, alert_state: AlertState, at: datetime, level: i
     due = alert_state.trouble_due.get("")
     if due is None or "" not in alert_state.skipping or may_be_for_the_past(success):
         return False
-    return success.nominal_time < due <= at and Rule.SKIPS_OUTLAST_EARLIER_RUNS.applies_at(level)
+    return success.nominal_time < due <= at
 
 
 def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
@@ -234,8 +224,7 @@ def _judge_success(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
-    owed: Owed | None,
-    level: int,
+    owed: Owed,
 ) -> AlertDecision:
     """End the alerts that a success resolves, and choose its notifications."""
     scopes = cleared_scopes(job.spec, run.target) & alert_state.trouble.keys()
@@ -245,7 +234,7 @@ def _judge_success(
         for scope in scopes
         if _resolves(run, alert_state.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
-    if precedes_skips(run, alert_state, at, level):
+    if precedes_skips(run, alert_state, at):
         resolved.discard("")
     resolves_alert = _has_alert(alert_state, resolved, wanted)
     alert_state = _without_resolved(alert_state, resolved, wanted, owed)
@@ -253,8 +242,7 @@ def _judge_success(
     if is_current and run.did_work:
         resolves_alert = resolves_alert or _has_late_alert(alert_state, wanted)
         alert_state = with_success(alert_state, job, run)
-    if owed is not None:  # a success on n1 is no recovery while the job's alert is open for n2
-        scopes.add("")
+    scopes.add("")  # a success on n1 is no recovery while the job's alert is open for n2
     is_open = _has_alert(alert_state, scopes, wanted) or _has_late_alert(alert_state, wanted)
     kinds = _kinds_for_success(run, wanted, resolves_alert=resolves_alert, is_open=is_open)
     ends_alert = resolves_alert and not is_open
@@ -271,7 +259,7 @@ def _has_late_alert(alert_state: AlertState, wanted: Sequence[JobKind]) -> bool:
 
 
 def _without_resolved(
-    alert_state: AlertState, resolved: set[str], wanted: Sequence[JobKind], owed: Owed | None
+    alert_state: AlertState, resolved: set[str], wanted: Sequence[JobKind], owed: Owed
 ) -> AlertState:
     """Remove the alerts of these scopes. With open failures, they go on as the whole job's alert.
 
@@ -285,7 +273,7 @@ def _without_resolved(
         },
         skipping=tuple(scope for scope in alert_state.skipping if scope not in resolved),
     )
-    if owed is not None and owed.failures:
+    if owed.failures:
         for scope in sorted(resolved):
             kind = cast("JobKind", alert_state.trouble[scope])
             after = with_alert(after, "", kind, due=None, wanted=wanted)
@@ -309,10 +297,10 @@ def _kinds_for_success(
 
 
 def _resolves(
-    run: Run, due: datetime | None, at: datetime, *, is_current: bool, owed: Owed | None
+    run: Run, due: datetime | None, at: datetime, *, is_current: bool, owed: Owed
 ) -> bool:
     """Return whether a success resolves an alert about that due time."""
-    closes_failure = owed is not None and owed.is_reduced
+    closes_failure = owed.is_reduced
     if due is None or due > at:  # in the future: the clock was set back
         return is_current or closes_failure
     if run.is_date_given and not is_current:  # it is due now, but does the work of an earlier date

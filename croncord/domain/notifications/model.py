@@ -14,8 +14,7 @@ from typing import Annotated, Literal, get_args
 
 import msgspec
 
-from croncord.domain import feature_level
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import SPARSE
 
 CHANNEL_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9_.-]*$"
 ADDRESS_PATTERN = r"^[^\s@<>,;\"\x00-\x1f\x7f]+@[^\s@<>,;\"\x00-\x1f\x7f]+$"
@@ -112,13 +111,7 @@ class _Value(
     """Like `Value`, which cannot be imported because its module imports this one."""
 
 
-Kinds = Annotated[
-    tuple[JobKind, ...],
-    msgspec.Meta(max_length=12),
-    since(2, "success"),
-    since(4, "warning"),
-    since(6, "output"),
-]
+Kinds = Annotated[tuple[JobKind, ...], msgspec.Meta(max_length=12)]
 CHANNELS_LISTED_MAX = 20
 Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=CHANNELS_LISTED_MAX)]
 
@@ -134,9 +127,9 @@ class Notify(_Value, frozen=True, kw_only=True):
     """Alert while a run is still running after this long; None for no alert."""
     muted: bool = False
     """Send no notifications for the job."""
-    ignore_unusual: Annotated[bool, since(2)] = False
+    ignore_unusual: Annotated[bool, SPARSE] = False
     """Disable the detection of unusual runs."""
-    after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000), since(6)] = 1
+    after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000), SPARSE] = 1
     """Alert only after this many consecutive failures of the same work."""
 
 
@@ -144,15 +137,7 @@ class Channel(_Value, frozen=True, kw_only=True):
     """A destination for notifications."""
 
     name: ChannelName
-    kind: Annotated[
-        ChannelKind,
-        since(
-            2,
-            *("slack", "teams", "discord", "google-chat", "mattermost"),
-            *("telegram", "pagerduty", "opsgenie", "ntfy"),
-        ),
-        since(4, "alertmanager"),
-    ]
+    kind: ChannelKind
     shown: str
     """The part shown to users: the URL's host without the path, which may be a secret."""
     sealed: bytes = b""
@@ -162,11 +147,11 @@ class Channel(_Value, frozen=True, kw_only=True):
     to: tuple[MailAddress, ...] = ()
     command: str = ""
     """Name of a command that each node's own settings must allow."""
-    chat: Annotated[str, since(2)] = ""
+    chat: str = ""
     """For Telegram: the chat ID."""
-    body: Annotated[str, since(2)] = ""
+    body: str = ""
     """For a webhook: a JSON template with placeholders in braces; empty for the default payload."""
-    style: Annotated[Style | None, since(6)] = None
+    style: Style | None = None
     """None for the default of its kind."""
     updated_at: _Moment
     updated_by: str
@@ -195,7 +180,7 @@ class Smtp(_Value, frozen=True, kw_only=True):
     sealed: bytes = b""
     """The password, or with `oauth` the client secret, encrypted."""
     key_id: str = ""
-    oauth: Annotated[SmtpOAuth | None, since(4)] = None
+    oauth: SmtpOAuth | None = None
 
 
 class Heartbeat(_Value, frozen=True, kw_only=True):
@@ -235,10 +220,10 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
 
     on: Kinds = DEFAULT_KINDS
     channels: Channels = ()
-    routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200), since(2)] = ()
+    routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200)] = ()
     """Routing rules for jobs without their own channels. They take precedence over `channels`."""
-    report: Annotated[ReportPlan, since(2)] = ReportPlan()
-    reported_at: Annotated[_Moment | None, since(2)] = None
+    report: ReportPlan = ReportPlan()
+    reported_at: _Moment | None = None
     """End of the last reported period, or when reports were enabled."""
     smtp: Smtp = Smtp()
     heartbeat: Heartbeat = Heartbeat()
@@ -246,7 +231,7 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
     """Whether a node that loses quorum notifies `channels`."""
     url: str = ""
     """Base URL of links in notifications if `public_url` is not set."""
-    public_url: Annotated[str, since(2)] = ""
+    public_url: str = ""
     """The cluster's public URL, from a node's settings."""
     updated_at: _Moment | None = None
     updated_by: str = ""
@@ -325,9 +310,9 @@ class ProblemChange(_Value, frozen=True, kw_only=True):
     detail: str = ""
     since: _Moment
     ended_at: _Moment | None = None
-    change: Annotated[Literal["", "error", "spread"], feature_level.since(7)] = ""
+    change: Literal["", "error", "spread"] = ""
     """For a problem that the channel knows: it has another error, or more work has failed."""
-    late_failures: Annotated[LateFailures | None, feature_level.since(7)] = None
+    late_failures: LateFailures | None = None
     """Those of which the channel has not been notified yet."""
 
 
@@ -346,33 +331,22 @@ class ClusterProblem(_Value, frozen=True, kw_only=True):
     """Node names or token IDs."""
     validity: tuple[_Moment, _Moment] | None = None
     """The start and the end of what expires first."""
-    job_id: Annotated[str, feature_level.since(7)] = ""
+    job_id: str = ""
     """The job whose channels get the alert instead of the default ones."""
 
 
 class Notification(_Value, frozen=True, kw_only=True):
     """A notification about an event."""
 
-    # `level.since` here and in `AlertState`: from Python 3.14 on, a plain `since` means the field.
-    kind: Annotated[
-        Kind,
-        feature_level.since(2, "unusual", "success", "approval", "clock", "calendar", "report"),
-        feature_level.since(
-            4, "delayed", "on_time", "warning", "source_failure", "source_recovery"
-        ),
-        feature_level.since(
-            5, "node_down", "node_up", "source_warning", "adoption_problem", "adoption_recovery"
-        ),
-        feature_level.since(6, "problems", "output", "cluster_problem", "cluster_recovery"),
-    ]
+    kind: Kind
     at: _Moment
     job_id: str = ""
     job: str = ""
-    calendar: Annotated[str, feature_level.since(2)] = ""
+    calendar: str = ""
     """For `calendar`: the calendar's name."""
-    git_source: Annotated[str, feature_level.since(4)] = ""
+    git_source: str = ""
     """For `source_failure`, `source_recovery` and `source_warning`: the source's name."""
-    adoption: Annotated[str, feature_level.since(5)] = ""
+    adoption: str = ""
     """For `adoption_problem` and `adoption_recovery`: the key of the adoption."""
     run_id: str = ""
     state: str = ""
@@ -384,52 +358,52 @@ class Notification(_Value, frozen=True, kw_only=True):
     signal: int | None = None
     failures: int = 0
     """Consecutive unsuccessful runs."""
-    still: Annotated[int, feature_level.since(2)] = 0
+    still: int = 0
     """For `recovery`, `success` and `node_up`: the number of other nodes with the alert still open."""
-    must_end_by: Annotated[_Moment | None, feature_level.since(2)] = None
+    must_end_by: _Moment | None = None
     """For `too_long`: the run's deadline, if the notification is about it."""
     since: _Moment | None = None
     """For `late`: start of the period without a success. For `delayed` and `recovery`: start of
     the problem."""
     more: int = 0
     """How many more runs or deadlines (`too_long`) this notification covers."""
-    source: Annotated[str, feature_level.since(4)] = ""
+    source: str = ""
     """For `missed`: the cause of the run, a value of `Source`."""
-    leaves_alert_open: Annotated[bool, feature_level.since(4)] = False
+    leaves_alert_open: bool = False
     """For `success`: the run was for an older due time than that of an open alert."""
-    open_failures: Annotated[int, feature_level.since(5)] = 0
+    open_failures: int = 0
     """For `success`: the failures of other work that keep the alert open."""
-    business_date: Annotated[date | None, feature_level.since(5)] = None
-    work: Annotated[str, feature_level.since(5)] = ""
+    business_date: date | None = None
+    work: str = ""
     """What sets the run apart from the job's other runs; see `Work.text`."""
-    outage: Annotated[Outage | None, feature_level.since(5)] = None
+    outage: Outage | None = None
     detail: str = ""
     excerpt: str = ""
     """The end of the logs, with secrets masked."""
-    error: Annotated[str, feature_level.since(5)] = ""
+    error: str = ""
     """The run's stored error; see `error_of`."""
-    is_paused: Annotated[bool, feature_level.since(6)] = False
+    is_paused: bool = False
     """Whether `pause_after_failures` has paused the job."""
-    is_late_report: Annotated[bool, feature_level.since(6)] = False
+    is_late_report: bool = False
     """It sums up a backlog, so `at` is not when the problem began."""
-    cluster_problem: Annotated[ClusterProblem | None, feature_level.since(6)] = None
-    problems: Annotated[tuple[ProblemChange, ...], feature_level.since(6)] = ()
+    cluster_problem: ClusterProblem | None = None
+    problems: tuple[ProblemChange, ...] = ()
     """For the style `changes`: the first of the problems that the message is about."""
-    problem_counts: Annotated[dict[ChangeStatus, int], feature_level.since(6)] = {}
+    problem_counts: dict[ChangeStatus, int] = {}
     """How many there are in all."""
-    unsuccessful_runs: Annotated[int, feature_level.since(7)] = 0
+    unsuccessful_runs: int = 0
     """With `notify.after_failures`: the failed and missed runs of this work, if above `failures`."""
-    is_given_up: Annotated[bool, feature_level.since(7)] = False
+    is_given_up: bool = False
     """For `recovery`: the failed work was not done."""
-    open_since: Annotated[_Moment | None, feature_level.since(7)] = None
+    open_since: _Moment | None = None
     """For an alert that a channel has missed and gets later: when its problem began."""
-    is_alert_end: Annotated[bool, feature_level.since(7)] = False
+    is_alert_end: bool = False
     """For `success`: it ends the alert of a job that sends no `recovery`."""
-    other_results: Annotated[tuple[LateResult, ...], feature_level.since(7)] = ()
+    other_results: tuple[LateResult, ...] = ()
     """For a backlog: the results that differ from this run's. A size limit cuts the end."""
-    repeats: Annotated[int, feature_level.since(7)] = 0
+    repeats: int = 0
     """For a backlog: how many of the `more` runs had the same result as this one."""
-    other_problems: Annotated[tuple[str, ...], feature_level.since(7)] = ()
+    other_problems: tuple[str, ...] = ()
     """The keys of further problems for which this event stands."""
 
 
@@ -441,7 +415,7 @@ class DeliveryAttempt(_Value, frozen=True, kw_only=True):
     """The sending node, such as `node:n1`."""
     error: str = ""
     """Empty if the channel accepted the notification."""
-    answer: Annotated[str, since(2)] = ""
+    answer: str = ""
     """The channel's response on success."""
 
 
@@ -462,11 +436,11 @@ class Delivery(_Value, frozen=True, kw_only=True):
     finished_at: _Moment | None = None
     detail: str = ""
     """Why it was dropped, or which recipients rejected it."""
-    left: Annotated[tuple[str, ...], since(2)] = ()
+    left: tuple[str, ...] = ()
     """The remaining recipients after a partial delivery; empty means all."""
-    sent_by: Annotated[str, since(4)] = ""
+    sent_by: str = ""
     """The node that has transmitted the email and waits for the server's confirmation."""
-    unconfirmed: Annotated[int, since(4)] = 0
+    unconfirmed: int = 0
     """How many transmitted copies the server neither confirmed nor rejected."""
 
 
@@ -481,9 +455,9 @@ class Unmet(_Value, frozen=True, kw_only=True):
     run_id: str
     state: str
     reason: str = ""
-    business_date: Annotated[date | None, since(5)] = None
+    business_date: date | None = None
     """A success for an earlier date does not meet the deadline."""
-    work: Annotated[str, since(5)] = ""
+    work: str = ""
     """The `Work.key` of the job's own run. A success of other work does not meet the deadline."""
 
 
@@ -505,27 +479,27 @@ class AlertState(_Value, frozen=True, kw_only=True):
     """Open alerts: the notification kind by scope (a node, or empty for the whole job)."""
     long_runs: tuple[str, ...] = ()
     """Active runs that were already reported as `too_long`."""
-    deadlines: Annotated[dict[str, bool], feature_level.since(2)] = {}
+    deadlines: dict[str, bool] = {}
     """Active runs that were reported for `must_end_by`, with whether the deadline had passed."""
     since: _Moment | None = None
     """For `expect_within_seconds`: the last success, or when monitoring started."""
     is_late: bool = False
     """Whether `late` was reported and no run has succeeded since."""
-    trouble_due: Annotated[dict[str, _Moment], feature_level.since(4)] = {}
+    trouble_due: dict[str, _Moment] = {}
     """The newest due time that each entry of `trouble` is about."""
-    skipping: Annotated[tuple[str, ...], feature_level.since(4)] = ()
+    skipping: tuple[str, ...] = ()
     """The keys of `trouble` for which repeating skips have caused their one alert."""
-    unmet: Annotated[tuple[Unmet, ...], feature_level.since(4)] = ()
+    unmet: tuple[Unmet, ...] = ()
     """Due times that wait for a success or for their deadline, oldest first."""
-    last_deadline: Annotated[_Moment | None, feature_level.since(4)] = None
+    last_deadline: _Moment | None = None
     """The newest missed deadline. No deadline up to this one causes another alert."""
-    missed_deadline: Annotated[_Moment | None, feature_level.since(6)] = None
+    missed_deadline: _Moment | None = None
     """The deadline of the job's open problem. A later day's replaces it."""
-    recorded_until: Annotated[_Moment | None, feature_level.since(6)] = None
+    recorded_until: _Moment | None = None
     """A heartbeat job's last missed ping or reported failure. Only later pings can be missed."""
-    last_unreported: Annotated[_Moment | None, feature_level.since(6)] = None
+    last_unreported: _Moment | None = None
     """When the newest unreported run of the open alert was marked as lost."""
-    set_back: Annotated[tuple[_Moment, _Moment] | None, feature_level.since(6)] = None
+    set_back: tuple[_Moment, _Moment] | None = None
     """The start of the timer before and after the clock was set back."""
-    timer: Annotated[Timer | None, feature_level.since(7)] = None
+    timer: Timer | None = None
     """None if all time after `since` counts."""

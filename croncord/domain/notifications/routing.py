@@ -20,7 +20,7 @@ from croncord.domain.notifications.model import (
     Route,
     Style,
 )
-from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
@@ -34,7 +34,7 @@ _DELAY_SECONDS_MAX = {False: 120.0, True: 900.0}
 """Maximum retry delay, by whether the channel responded (with a rejection)."""
 LONGEST_DELAY_SECONDS = max(_DELAY_SECONDS_MAX.values())
 PROMPT_RETRY = timedelta(minutes=8)
-"""The limit with `Rule.PROMPT_RETRIES`. A repaired channel gets its alerts within ten minutes."""
+"""The longest wait for a retry, so that a repaired channel gets its alerts within ten minutes."""
 NO_REQUEST = "not sent:"
 """Begins the `answer` of a delivery that would have changed nothing at its destination."""
 UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
@@ -103,50 +103,6 @@ def _fits(name: str, tags: Collection[str], route: Route) -> bool:
     return name.startswith(route.prefix)
 
 
-def judge(row: Run, before: AlertState, job: Job, settings: NotifySettings) -> AlertDecision:
-    """Return the notifications and alert state for a finished run below feature level 4.
-
-    Killed and skipped runs neither open nor end an alert. `judge_run` is the current rule.
-    """
-    wanted = kinds_of(job, settings)
-    alert_state = AlertState(
-        trouble=dict(before.trouble),
-        long_runs=tuple(run_id for run_id in before.long_runs if run_id != row.id),
-        deadlines={run_id: it for run_id, it in before.deadlines.items() if run_id != row.id},
-        since=before.since,
-        is_late=before.is_late,
-    )
-    if row.state is RunState.SUCCEEDED:
-        return _judge_success_below_level_4(row, alert_state, job, wanted)
-    kind = alert_kind(row)
-    if kind is None:
-        return AlertDecision((), alert_state)
-    scope = overlap_scope(job.spec.target, row.target)
-    alert_state = msgspec.structs.replace(alert_state, trouble=alert_state.trouble | {scope: kind})
-    return AlertDecision((kind,) if kind in wanted else (), alert_state)
-
-
-def _judge_success_below_level_4(
-    row: Run, alert_state: AlertState, job: Job, wanted: tuple[JobKind, ...]
-) -> AlertDecision:
-    """End the alert of the run's scope and, unless the run is a backfill, the `late` alert."""
-    trouble, since, is_late = dict(alert_state.trouble), alert_state.since, alert_state.is_late
-    resolves_alert = trouble.pop(overlap_scope(job.spec.target, row.target), "") in wanted
-    if row.trigger is not Trigger.BACKFILL:
-        if is_late and "late" in wanted:
-            resolves_alert = True
-        is_late = False
-        if job.spec.expect_within_seconds is not None:
-            ended = row.finished_at or row.decided_at
-            since = max(since or ended, ended)
-    alert_state = msgspec.structs.replace(
-        alert_state, trouble=trouble, since=since, is_late=is_late
-    )
-    if resolves_alert and "recovery" in wanted:
-        return AlertDecision(("recovery",), alert_state)
-    return AlertDecision(("success",) if "success" in wanted else (), alert_state)
-
-
 def is_overdue(job: Job, alert_state: AlertState, now: datetime) -> bool:
     """Return whether a job has exceeded `late_after_seconds` without an alert so far.
 
@@ -180,11 +136,6 @@ def needs_deadline_alert(
     return reported_as_missed is None or (not reported_as_missed and now >= deadline)
 
 
-def deadline_in_alert(alert_state: AlertState) -> datetime | None:
-    """Stand in for `AlertState.missed_deadline` before `Rule.PROBLEM_REPORTS`."""
-    return alert_state.last_deadline if "too_long" in alert_state.trouble.values() else None
-
-
 def with_long_run(job: Job, run: Run, alert_state: AlertState) -> AlertState:
     """Record that a run was reported as taking too long. Its success resolves the alert."""
     alert_state = msgspec.structs.replace(alert_state, long_runs=(*alert_state.long_runs, run.id))
@@ -195,18 +146,6 @@ def with_too_long_alert(job: Job, run: Run, alert_state: AlertState) -> AlertSta
     """Open an alert for an active run, so that its success counts as a recovery."""
     trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | alert_state.trouble
     return msgspec.structs.replace(alert_state, trouble=trouble)
-
-
-def alert_state_after_job_change(
-    job: Job, alert_state: AlertState, at: datetime, *, resumed: bool
-) -> AlertState:
-    """Return the alert state of a saved, paused or resumed job below `Rule.LATENESS_LASTS`."""
-    alert_state = without_unused_alerts(job, alert_state)
-    if job.spec.late_after_seconds is None:
-        return msgspec.structs.replace(alert_state, since=None, is_late=False)
-    if alert_state.since is None or resumed:
-        return msgspec.structs.replace(alert_state, since=at, is_late=False)
-    return alert_state
 
 
 def without_unused_alerts(job: Job, alert_state: AlertState) -> AlertState:

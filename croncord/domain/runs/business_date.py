@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from typing import Final
 
-from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid, ScheduleError
@@ -23,28 +22,32 @@ _YEARS: Final = range(1971, 2199)
 _DAY: Final = timedelta(days=1)
 
 
-def date_zone(spec: JobSpec, level: int = LEVEL) -> str:
+def date_zone(spec: JobSpec) -> str:
     """Return the time zone that all of the job's schedules use, or else the job's."""
-    if not Rule.SCHEDULE_ZONE_DATES.applies_at(level):
-        return spec.timezone
     zones = zones_of(spec.schedule, spec.timezone)
     return zones[0] if len(zones) == 1 else spec.timezone
 
 
-def business_date(
-    spec: JobSpec, at: datetime, level: int = LEVEL, rules_as_of: datetime | None = None
-) -> date:
+def business_date(spec: JobSpec, at: datetime, rules_as_of: datetime | None = None) -> date:
     """Return the business date of an instant. Raises ScheduleError for an unknown time zone."""
-    local = at.astimezone(zone_info(date_zone(spec, level), rules_as_of or at))
+    return _date_in(date_zone(spec), spec, at, rules_as_of or at)
+
+
+def _date_in(zone_name: str, spec: JobSpec, at: datetime, rules_as_of: datetime) -> date:
+    local = at.astimezone(zone_info(zone_name, rules_as_of))
     day = local.date() if local.time() >= _start_time(spec) else local.date() - _DAY
     # A day that has begun continues when the clock is set back to before its start.
-    return day + _DAY if local.fold and at >= day_start(spec, day + _DAY, level) else day
+    return day + _DAY if local.fold and at >= day_start_in(zone_name, spec, day + _DAY) else day
 
 
-def day_start(spec: JobSpec, day: date, level: int = LEVEL) -> datetime:
+def day_start(spec: JobSpec, day: date) -> datetime:
     """Return the first instant at which the job's clock has reached the start of that date."""
+    return day_start_in(date_zone(spec), spec, day)
+
+
+def day_start_in(zone_name: str, spec: JobSpec, day: date) -> datetime:
     start = datetime.combine(day, _start_time(spec))
-    return to_datetime(first_reached(start, zone(date_zone(spec, level))))
+    return to_datetime(first_reached(start, zone(zone_name)))
 
 
 def _start_time(spec: JobSpec) -> time:
@@ -52,24 +55,21 @@ def _start_time(spec: JobSpec) -> time:
 
 
 def date_of_run(run: Run, spec: JobSpec) -> date | None:
-    """Return a run's business date, deriving it as older releases did for a record that has none."""
-    return run.business_date or _if_zone_is_known(spec, run.nominal_time, Rule.BUSINESS_DATES.level)
+    """Return a run's business date. A stored record without one is for the date in `timezone`."""
+    if run.business_date is not None:
+        return run.business_date
+    try:
+        return _date_in(spec.timezone, spec, run.nominal_time, run.nominal_time)
+    except ScheduleError:  # only other nodes know the zone
+        return None
 
 
 def date_for_command(
-    level: int, spec: JobSpec, at: datetime, rules_as_of: datetime | None = None
+    spec: JobSpec, at: datetime, rules_as_of: datetime | None = None
 ) -> date | None:
-    """Return the date for a command that creates a run; None below feature level 4."""
-    if not Rule.BUSINESS_DATES.applies_at(level):
-        return None
-    return _if_zone_is_known(spec, at, level, rules_as_of)
-
-
-def _if_zone_is_known(
-    spec: JobSpec, at: datetime, level: int, rules_as_of: datetime | None = None
-) -> date | None:
+    """Return the date for a command that creates a run."""
     try:
-        return business_date(spec, at, level, rules_as_of)
+        return business_date(spec, at, rules_as_of)
     except ScheduleError:  # only other nodes know the zone, which the scheduler reports
         return None
 

@@ -71,7 +71,7 @@ def is_scheduled(run: Run) -> bool:
     return gates_of(run).overlap == "policy"
 
 
-def ready_at(run: Run, job: Job, now: datetime, level: int) -> datetime:
+def ready_at(run: Run, job: Job, now: datetime) -> datetime:
     """Return when the run's current attempt would have started in a cluster without any delay."""
     is_retry = bool(run.attempts) and run.attempts[-1].state is not RunState.LOST
     was_queued = run.assigned_at != run.decided_at
@@ -80,23 +80,17 @@ def ready_at(run: Run, job: Job, now: datetime, level: int) -> datetime:
         return max(run.due_at, run.assigned_at or now)
     if is_retry:
         return run.due_at
-    return with_jitter(job, run.nominal_time, level)
+    return with_jitter(job, run.nominal_time)
 
 
 def skip_for(
-    scheduled_at: datetime,
-    earlier: Run,
-    job: Job,
-    script: ScriptTime | None,
-    now: datetime,
-    *,
-    level: int,
+    scheduled_at: datetime, earlier: Run, job: Job, script: ScriptTime | None, now: datetime
 ) -> Skip | None:
     """Return why `earlier` causes a scheduled time to be skipped; None if it does not so far."""
     created_at = earlier.nominal_time if is_scheduled(earlier) else earlier.decided_at
     if max(created_at, earlier.nominal_time) - scheduled_at > ON_TIME:
         return None
-    ready = ready_at(earlier, job, now, level)
+    ready = ready_at(earlier, job, now)
     if scheduled_at - ready > (script.duration if script else timedelta()):
         return None
     if script and script.started_at > scheduled_at and script.started_at - ready > ON_TIME:

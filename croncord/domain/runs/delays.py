@@ -3,7 +3,6 @@
 
 from datetime import datetime, timedelta
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, Retries
 from croncord.domain.runs.record import milliseconds
 from croncord.domain.runs.stable_hash import stable_hash
@@ -16,11 +15,11 @@ def jitter_seconds(limit_seconds: int, job_id: str, nominal_ms: int) -> float:
     return stable_hash(job_id, str(nominal_ms)) % (limit_seconds * 1000) / 1000
 
 
-def with_jitter(job: Job, nominal_time: datetime, level: int) -> datetime:
+def with_jitter(job: Job, nominal_time: datetime) -> datetime:
     """Return the earliest start for a scheduled time. The delay stays within `end_at`."""
     seconds = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(nominal_time))
     delay, end_at = timedelta(seconds=seconds), job.spec.end_at
-    if end_at is not None and nominal_time < end_at and Rule.JITTER_BEFORE_END.applies_at(level):
+    if end_at is not None and nominal_time < end_at:
         delay %= end_at - nominal_time
     return nominal_time + delay
 

@@ -6,11 +6,10 @@ The state machine adds one member at a time. Views use `tally_of` with the run h
 
 from collections.abc import Iterable
 from functools import reduce
-from typing import Annotated, Final, Literal, Self
+from typing import Final, Literal, Self
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Value
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
@@ -61,7 +60,7 @@ class Tally(Value, frozen=True, kw_only=True):
     counts: dict[MemberResult, int] = {}  # noqa: RUF012  # a struct: each gets a copy
     failed_canaries: int = 0
     max_failures: int | None = None
-    missed_nodes: Annotated[int, since(5)] = 0
+    missed_nodes: int = 0
     """The `absent` members that count against `max_failures`."""
 
     def count(self, *results: MemberResult) -> int:

@@ -119,7 +119,7 @@ class Trigger(StrEnum):
     """A test run of an unsaved script."""
 
 
-KnownTrigger = Annotated[Trigger, since(2, "elsewhere", "trial")]
+KnownTrigger = Trigger
 
 
 class Reason(StrEnum):
@@ -239,29 +239,10 @@ HOLDS = PAUSES | {Reason.CALENDAR, Reason.ROLLOUT_HELD}
 """The reasons of a pending run that is held; see `croncord.state.runs.holds`."""
 
 
-_SINCE_2 = since(2, "clock_set_back", "refused")
-_SINCE_4 = since(
-    4,
-    "outside_dates",
-    "permission_revoked",
-    "node_left",
-    "cluster_delay",
-    "warning",
-    "nothing_to_do",
-    "wait_expired",
-    "rollout_stopped",
-)
-_SINCE_5 = since(5, "file_replaced", "rollout_held", "node_stopped")
-_SINCE_6 = since(6, "host_off", "unreported")
-REASONS_SINCE_7 = since(7, "log_text")
 REASONS_SINCE_8 = since(8, "log_not_searched", "artifact_not_stored")
-KnownReason = Annotated[
-    Reason, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7, REASONS_SINCE_8
-]
+KnownReason = Annotated[Reason, REASONS_SINCE_8]
 """A reason with its feature level marks, for fields of the replicated state."""
-MaybeReason = Annotated[
-    Reason | None, _SINCE_2, _SINCE_4, _SINCE_5, _SINCE_6, REASONS_SINCE_7, REASONS_SINCE_8
-]
+MaybeReason = Annotated[Reason | None, REASONS_SINCE_8]
 
 LOGS_NOT_STORED = "could not store the run's logs"
 """A node's own warning. The run's detail adds the cause."""

@@ -33,17 +33,16 @@ def named_nodes(target: Target, nodes: Mapping[str, Node]) -> Iterable[Node]:
     return [nodes[name] for name in dict.fromkeys(target.nodes) if name in nodes]
 
 
-def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
+def matches(target: Target, node: Node) -> bool:
     """Return whether the node matches the target.
 
-    Release 0.1.0 kept and compared whitespace around labels. Targets still have it, whereas nodes
-    strip it at their next start.
+    A stored target can have whitespace around its labels, which nodes strip from theirs.
     """
     if node.joining or (target.nodes and node.name not in target.nodes):
         return False
     has = node.labels.get
     return all(
-        has(key) == value or (not exactly and has(key.strip()) == value.strip())
+        has(key) == value or has(key.strip()) == value.strip()
         for key, value in target.labels.items()
     )
 

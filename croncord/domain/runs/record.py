@@ -88,20 +88,20 @@ class Messages(Value, frozen=True, kw_only=True):
     metrics: dict[str, float] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()
     """Only the most recent ones."""
-    warnings: Annotated[tuple[str, ...], since(4)] = ()
+    warnings: tuple[str, ...] = ()
     """The most recent `::warning` lines."""
     outputs: dict[str, str] = msgspec.field(default_factory=dict)
     """Passed to the runs of downstream jobs."""
-    sealed_outputs: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
+    sealed_outputs: dict[str, bytes] = msgspec.field(default_factory=dict)
     """The encrypted true values of the outputs that masking changed."""
-    sealed_for: Annotated[tuple[str, ...] | None, since(4)] = None
+    sealed_for: tuple[str, ...] | None = None
     """Unless None, a job with tags gets these values only if it has one of these tags."""
-    rejected_outputs: Annotated[dict[str, str], since(4)] = msgspec.field(default_factory=dict)
+    rejected_outputs: dict[str, str] = msgspec.field(default_factory=dict)
     """Outputs that were not accepted, each with the cause."""
-    items: Annotated[tuple[str, ...], since(4)] = ()
+    items: tuple[str, ...] = ()
     """The values of its `::item` lines; empty if `items_error` says why the list is invalid."""
-    items_error: Annotated[str, since(4)] = ""
-    members: Annotated[tuple[str, ...], since(4)] = ()
+    items_error: str = ""
+    members: tuple[str, ...] = ()
     """Only in the record that stands for a run group: see `FanOutData.members`."""
 
 
@@ -125,7 +125,7 @@ class Kill(Value, frozen=True, kw_only=True):
     confirmed_at: datetime | None = None
     survivors: tuple[int, ...] = ()
     """Process ids that were still alive when the node gave up."""
-    is_confirmed_by_runtime: Annotated[bool, since(4)] = False
+    is_confirmed_by_runtime: bool = False
 
 
 EXECUTION_CHARACTERS_MAX: Final = 1000
@@ -177,10 +177,10 @@ class Attempt(Value, frozen=True, kw_only=True):
     exit_code: int | None = None
     signal: int | None = None
     log: LogInfo = LogInfo()
-    files: Annotated[RunFiles, since(2)] = NO_FILES
+    files: RunFiles = NO_FILES
     replicas: tuple[str, ...] = ()
-    image_digest: Annotated[str, since(4)] = ""
-    details: Annotated[AttemptDetails, since(5)] = NO_DETAILS
+    image_digest: str = ""
+    details: AttemptDetails = NO_DETAILS
 
     @property
     def lacks_log(self) -> bool:
@@ -195,7 +195,7 @@ class Reconnected(Value, frozen=True, kw_only=True):
     at: Instant
     had_ended: bool = False
     """Whether the run had already finished as lost, with all the effects of finishing."""
-    attempt: Annotated[int, since(7)] = 1
+    attempt: int = 1
 
 
 class Approval(Value, frozen=True, kw_only=True):
@@ -243,7 +243,7 @@ class Inherited(Value, frozen=True, kw_only=True):
     """The backfill that started the workflow run, as `backfill_key` names it."""
     request: Request | None = None
     """None if only the cluster itself caused the workflow run, for example by a schedule."""
-    follows_work: Annotated[bool, since(5)] = False
+    follows_work: bool = False
     """Whether an earlier step did work or failed, so that `always` steps have to clean up."""
 
     @property
@@ -265,7 +265,7 @@ class Turn(Value, frozen=True, kw_only=True):
     given_at: datetime | None = None
     is_canary: bool = False
     max_failures: int | None = None
-    expects_node: Annotated[bool, since(5)] = False
+    expects_node: bool = False
     """Set if the member has missed its node, and that counts as a failure."""
 
 
@@ -281,60 +281,60 @@ class Run(Value, frozen=True, kw_only=True):
     job: str
     job_version: int
     script_sha256: str
-    image: Annotated[str, since(4)] = ""
+    image: str = ""
     """The job's `container.image`. The record outlives the job version that names it."""
-    image_digest: Annotated[str, since(4)] = ""
+    image_digest: str = ""
     """The digest that `image` resolved to in this attempt. It arrives with the result."""
     nominal_time: datetime
-    business_date: Annotated[date | None, since(4)] = None
+    business_date: date | None = None
     """The date that it processes."""
-    is_date_given: Annotated[bool, since(5)] = False
+    is_date_given: bool = False
     """Whether the request for its workflow run named that date."""
     due_at: datetime
     """Earliest start: the scheduled time plus jitter, or the end of the retry delay."""
     trigger: KnownTrigger
     state: RunState
     reason: MaybeReason = None
-    variant: Annotated[Variant, since(5)] = ""
+    variant: Variant = ""
     """Selects a row of the status table where the reason, which clients rely on, has several."""
     by: str = ""
     """The requester of a manual run."""
-    is_later: Annotated[bool, since(2)] = False
+    is_later: bool = False
     """A delayed run that is not due yet. Until then, it blocks no run and follows edits to its
     job."""
-    is_deferred: Annotated[bool, since(4)] = False
+    is_deferred: bool = False
     """Scheduled while another run was active; see `croncord.domain.runs.deferral`."""
-    was_held: Annotated[bool, since(5)] = False
+    was_held: bool = False
     """Released from a hold; see `croncord.state.runs.holds`."""
-    delegated_to: Annotated[str, since(6)] = ""
+    delegated_to: str = ""
     """The node that starts the first attempt itself, because the job is autonomous."""
-    report_by: Annotated[Instant | None, since(6)] = None
+    report_by: Instant | None = None
     """Set while it is pending and unreported: the time at which it becomes lost."""
-    late_report: Annotated[Literal["", "older", "newest"], since(6)] = ""
+    late_report: Literal["", "older", "newest"] = ""
     """Set if it was reported in a backlog: `older` if its node had started a later run by then."""
     environment: dict[str, str] = msgspec.field(default_factory=dict)
     """Its parameters, and variables for this run only."""
-    secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
+    secrets: tuple[GivenSecret, ...] = ()
     """Its secret parameters."""
-    given: Annotated[InputFiles | None, since(2)] = None
-    approval: Annotated[Approval | None, since(2)] = None
-    wait: Annotated[Wait | None, since(4)] = None
+    given: InputFiles | None = None
+    approval: Approval | None = None
+    wait: Wait | None = None
     target: str = ""
     """The node that it must run on; empty for any matching node."""
-    item: Annotated[str, since(4)] = ""
+    item: str = ""
     """Its entry of the job's `for_each` list."""
     upstream: str = ""
     """The upstream run that triggered this one."""
-    joined: Annotated[tuple[str, ...], since(2)] = ()
+    joined: tuple[str, ...] = ()
     """With `after_mode` all, the upstream runs that it waited for."""
-    upstream_members: Annotated[tuple[str, ...], since(4)] = ()
+    upstream_members: tuple[str, ...] = ()
     """The members of upstream run groups that have outputs or artifacts."""
-    flow: Annotated[str, since(2)] = ""
+    flow: str = ""
     """The first run of its workflow run; empty for that run itself, and at feature level 1."""
-    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
-    rerun_of: Annotated[str, since(4)] = ""
+    inherited: Inherited = NOTHING_INHERITED
+    rerun_of: str = ""
     """The run that this one repeats and supersedes."""
-    respects_pauses: Annotated[bool, since(4)] = False
+    respects_pauses: bool = False
     """Whether the webhook that started it has that option."""
     fire_dependents: bool = True
     """Whether its end triggers downstream jobs."""
@@ -344,11 +344,11 @@ class Run(Value, frozen=True, kw_only=True):
     """Maximum number of concurrent runs of its backfill."""
     locks: tuple[str, ...] = ()
     """Held from the assignment to the end."""
-    group: Annotated[str, since(4)] = ""
+    group: str = ""
     """ID of its run group, if the job has `for_each` or `rollout`."""
-    repeats_failure: Annotated[bool, since(4)] = False
+    repeats_failure: bool = False
     """The group member repeats one that failed, so an unavailable node does not excuse it."""
-    turn: Annotated[Turn | None, since(4)] = None
+    turn: Turn | None = None
     shard_index: int = 0
     shard_count: int = 1
     node: str | None = None
@@ -365,7 +365,7 @@ class Run(Value, frozen=True, kw_only=True):
     assigned_by: str = ""
     assigned_term: int = 0
     claimed_at: datetime | None = None
-    claimed_by: Annotated[str, since(4)] = ""
+    claimed_by: str = ""
     """The `Node.instance` that claimed the attempt. Set only when another process has replaced it."""
     started_at: datetime | None = None
     finished_at: datetime | None = None
@@ -377,17 +377,17 @@ class Run(Value, frozen=True, kw_only=True):
     cpu_seconds: float | None = None
     max_rss_bytes: int | None = None
     log: LogInfo = LogInfo()
-    files: Annotated[RunFiles, since(2)] = NO_FILES
+    files: RunFiles = NO_FILES
     kill: Kill | None = None
-    reconnected: Annotated[Reconnected | None, since(2)] = None
+    reconnected: Reconnected | None = None
     messages: Messages = Messages()
     excerpt: str = ""
-    error: Annotated[str, since(5)] = ""
+    error: str = ""
     """The error of a failed attempt. Older records lack it, so read it with `error_of`."""
-    execution: Annotated[Execution | None, since(5)] = None
+    execution: Execution | None = None
     detail: str = ""
     """A sentence about the outcome, for instance why the script could not be started."""
-    unusual: Annotated[str, since(2)] = ""
+    unusual: str = ""
     """Description of how it deviates from the job's recent runs; see `Finding`."""
 
     def unassigned(self) -> "Run":
@@ -560,10 +560,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
 
     run: str
     slot: str = ""
-    result: Annotated[
-        Literal["success", "failure", "skipped", "nothing", "not_needed", "empty", "node_left"],
-        since(5, "empty"),
-    ]
+    result: Literal["success", "failure", "skipped", "nothing", "not_needed", "empty", "node_left"]
     """With `not_needed`, the step may have no run; `run` is then one further upstream."""
     generation: int = 0
     decided_at: datetime | None = None
@@ -577,9 +574,9 @@ class UpstreamResult(Value, frozen=True, kw_only=True):
     """Its last finished run."""
     failed: dict[str, str] = msgspec.field(default_factory=dict)
     """The last run of each target on which it did not succeed; an empty key means any node."""
-    steps: Annotated[tuple[StepEnd, ...], since(4)] = ()
+    steps: tuple[StepEnd, ...] = ()
     """The newest run of each slot. Replaces `failed`."""
-    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
+    inherited: Inherited = NOTHING_INHERITED
     """The data that those runs pass on."""
 
 
@@ -590,9 +587,9 @@ class WorkflowState(Value, frozen=True, kw_only=True):
     """By job id."""
     decided: tuple[str, ...] = ()
     """IDs of the joins that were started or skipped, which happens only once."""
-    waiting: Annotated[tuple[str, ...], since(4)] = ()
+    waiting: tuple[str, ...] = ()
     """Ids of the joins that wait only because a step further upstream is active."""
-    unmerged: Annotated[int, since(5)] = 0
+    unmerged: int = 0
     """The number of per-node results that are not in `ends` yet; see `UNMERGED_ENDS`."""
 
 

@@ -6,13 +6,11 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Value
 
 WAITING_MAX: Final = 1000
 """Maximum runs of a job with `wait_for` that have not started. The runs of one trigger count once."""
 
-_SINCE_5: Final = since(5)  # `Wait` has a field of that name
 
 WaitEnd = Literal["met", "released", "expired"]
 FileId = tuple[int, Annotated[str, msgspec.Meta(max_length=4096)]]
@@ -30,7 +28,7 @@ class FoundFile(Value, frozen=True, kw_only=True):
 class ReceivedFile(Value, frozen=True, kw_only=True):
     path: str
     node: str
-    found: Annotated[FoundFile | None, since(5)] = None
+    found: FoundFile | None = None
 
 
 class AwaitedDay(Value, frozen=True, kw_only=True):
@@ -38,11 +36,11 @@ class AwaitedDay(Value, frozen=True, kw_only=True):
 
     date: dt.date
     ends_at: Instant
-    other_ends: Annotated[tuple[tuple[str, Instant], ...], since(5)] = ()
+    other_ends: tuple[tuple[str, Instant], ...] = ()
     """By job ID, the end of the date for the scheduled jobs further upstream with another clock."""
-    is_own: Annotated[bool, since(5)] = False
+    is_own: bool = False
     """Whether it is the previous date of the waiting job itself."""
-    is_first: Annotated[bool, since(5)] = False
+    is_first: bool = False
     """With `is_own`: the job had no earlier run, so the date need not have one."""
 
     def end_for(self, job_id: str) -> dt.datetime:
@@ -77,9 +75,9 @@ class Condition(Value, frozen=True, kw_only=True):
     met_at: Instant | None = None
     met_by: str = ""
     """The ID of the upstream run, or the path of the file."""
-    found: Annotated[FoundFile | None, since(5)] = None
+    found: FoundFile | None = None
     """While a repeated `new` file is awaited, the version that was received before."""
-    failed: Annotated[FailedRun | None, since(5)] = None
+    failed: FailedRun | None = None
     """A run of the date whose work was not repeated, although the condition is met."""
 
     @property
@@ -119,9 +117,9 @@ class Wait(Value, frozen=True, kw_only=True):
     released_by: str = ""
     node: str = ""
     """The node that has the files."""
-    date_ends_at: Annotated[Instant | None, _SINCE_5] = None
+    date_ends_at: Instant | None = None
     """When the run gets the next business date, unless it has its files by then."""
-    is_rechecked: Annotated[bool, _SINCE_5] = False
+    is_rechecked: bool = False
     """Whether its conditions on jobs can open again until the run is claimed."""
 
     @property

@@ -7,7 +7,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
@@ -65,7 +64,7 @@ class BackfillService:
         since, until = utc_milliseconds(since), utc_milliseconds(until)
         found = self._times(job, since, until, max_parallel)
         values = tuple(map(self._timetable(job).parameter_values, found))
-        dates = [date_for_command(self._state_client.state.level, job.spec, it) for it in found]
+        dates = [date_for_command(job.spec, it) for it in found]
         token = secrets.token_hex(8)
         if idempotency_key:
             request = [since, until, max_parallel, fire_dependents]
@@ -219,8 +218,8 @@ class BackfillService:
 def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
     """Return the backfill ID for an idempotency key. Raises Invalid if the request differs.
 
-    The ID begins with a digest of the key and ends with one of the request. Below feature level 4
-    it depends on the key alone, because a retry may reach an older node.
+    The ID begins with a digest of the key and ends with one of the request. A stored ID can
+    also depend on the key alone.
     """
     of_key = hashlib.blake2b(key.encode(), digest_size=8).hexdigest()
     stem = of_key[:10]
@@ -228,7 +227,7 @@ def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
     prefix = f"{job_id}/backfill:{stem}"
     known = next((it for name, it in state.keys.items() if name.startswith(prefix)), None)
     if known is None:
-        return of_both if state.has(Rule.REQUEST_DIGESTS) else of_key
+        return of_both
     if known not in (of_key, of_both):
         raise key_reused(f"backfill {known}")
     return known

@@ -29,7 +29,7 @@ class BackfillRecorder(LeaderTask):
 
     async def step(self, status: ReplicaStatus) -> None:
         state = self._replica.state
-        if state.level < PutBackfillResult.needs_level or self._history.sync_revision() is None:
+        if self._history.sync_revision() is None:
             return
         results = BACKFILLS.of(state)
         self._succeeded = {key: it for key, it in self._succeeded.items() if results.get(key) == it}

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.deleted_job import DELETED_JOBS_MAX, DELETED_SCRIPT_CHARACTERS_MAX, KEPT_FOR
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.model import Job
 from croncord.errors import VersionChanged
@@ -68,8 +67,8 @@ class Deleter:
 
     def preview(self, caller: Caller, plan: DeletionPlan) -> ops.DeletionResult:
         state, total = self._cluster.state, len(plan.jobs)
-        kept = _fitting(plan.jobs) if state.has(Rule.JOB_IDENTITY) else 0
-        undo = undo_text(state, caller, plan.jobs, total, kept)
+        kept = _fitting(plan.jobs)
+        undo = undo_text(caller, plan.jobs, total, kept)
         if kept and _displaces_others(state, plan.jobs):
             undo += " The jobs that were deleted earliest are purged to make room."
         items = [_affected(state, job) for job in plan.jobs]
@@ -77,7 +76,7 @@ class Deleter:
 
     async def commit(self, caller: Caller, plan: DeletionPlan) -> ops.DeletionResult:
         cluster, body = self._cluster, plan.body
-        deletion = secrets.token_hex(6) if cluster.state.has(Rule.JOB_IDENTITY) else ""
+        deletion = secrets.token_hex(6)
 
         async def delete_all(jobs: Sequence[Job]) -> None:
             changes = [Delete(it.id, it.version, body.kill, deletion) for it in jobs]
@@ -95,7 +94,7 @@ class Deleter:
         return _result(cluster.state, caller, plan.jobs, total=len(plan.jobs))
 
     def _is_batch(self, body: ops.DeletionBody) -> bool:
-        return len(body.jobs) > 1 and self._cluster.state.has(Rule.ATOMIC_PLANS)
+        return len(body.jobs) > 1
 
     def _is_repeated(self, body: ops.DeletionBody) -> bool:
         if self._is_batch(body):
@@ -103,15 +102,8 @@ class Deleter:
         return self._cluster.original_outcome(DeleteJob) is not None
 
 
-def undo_text(
-    state: ClusterState, caller: Caller, jobs: Sequence[Job], total: int, kept: int
-) -> str:
+def undo_text(caller: Caller, jobs: Sequence[Job], total: int, kept: int) -> str:
     """Say whether a deletion of `total` jobs can be undone, if the cluster keeps `kept` of them."""
-    if not state.has(Rule.JOB_IDENTITY):
-        return (
-            "The deletion cannot be undone, because the cluster keeps deleted jobs only after "
-            "its upgrade is finished."
-        )
     if kept == total and all(caller.may_define(it.spec) for it in jobs):
         return f"The deletion can be undone for {KEPT_FOR.days} days."
     if kept == total:
@@ -162,7 +154,7 @@ def _result(
         items=[_affected(state, job) for job in jobs],
         deletion=kept[0].deletion if kept else None,
         restorable=len(kept),
-        undo=undo_text(state, caller, jobs, total, len(kept)),
+        undo=undo_text(caller, jobs, total, len(kept)),
     )
 
 

@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from aiohttp import web
 
 from croncord.domain.deleted_job import KEPT_FOR, DeletedJob
-from croncord.domain.feature_level import Rule
 from croncord.features.deleted_jobs import operations as ops
 from croncord.features.deleted_jobs.definition_text import settings_text
 from croncord.features.deleted_jobs.deleting import Deleter, undo_text
@@ -65,7 +64,7 @@ class DeletionPages:
             "has_hidden_dependents": has_hidden,
             "contact_warnings": [*contact_warnings(state, stored)],
             "warning": await self._frame.slot(request, DELETION_WARNING, [job]),
-            "undo": undo_text(state, caller, [stored], 1, 1),
+            "undo": undo_text(caller, [stored], 1, 1),
             "back": local_path(origin, job_path(job.name, job.id)),
             "afterward": local_path(origin, "/jobs"),
         }
@@ -173,7 +172,6 @@ class DeletedJobPages:
         context = {
             "deletions": deletions,
             "search": query,
-            "is_kept": self._frame.services.replica.state.has(Rule.JOB_IDENTITY),
             "stop_the_host": STOP_THE_HOST,
             "days": KEPT_FOR.days,
             "pages": shown(_PATH, given, page, size),

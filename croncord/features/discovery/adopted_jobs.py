@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import asdict, replace
 
 from croncord.domain.delegation import cluster_fields
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, Origin, Target
 from croncord.errors import Conflict
@@ -75,8 +74,6 @@ def trusted_spec(draft: Draft, entry: Entry, node: str) -> JobSpec:
 
 def why_not_autonomous(state: ClusterState, spec: JobSpec) -> str:
     """Return why an adopted job cannot start without the cluster; empty if it can."""
-    if not state.has(Rule.AUTONOMOUS_JOBS):
-        return "autonomous jobs need cluster feature level 6"
     if fields := cluster_fields(spec):
         return f"it cannot be autonomous with its {', '.join(fields)}"
     if state.jobs_after(spec.name):

@@ -14,7 +14,6 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, join_names
@@ -301,9 +300,8 @@ class AdoptionPlan:
                     f"nothing was adopted, because the job {it.job.name} was just deleted"
                 )
             entry = it.host.host.as_adopted(it.owned.entry, job_id)
-            if state.has(Rule.HOST_CHANGES):
-                baseline = it.host.host.changes.baseline(it.owned.entry, job_id)
-                entry = replace(entry, baseline=baseline)
+            baseline = it.host.host.changes.baseline(it.owned.entry, job_id)
+            entry = replace(entry, baseline=baseline)
             is_repeated = known is not None and known.phase == "adopted"
             adoption = Adoption(
                 node=it.host.node,

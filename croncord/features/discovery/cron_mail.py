@@ -1,19 +1,15 @@
 """Routes to channels what cron sent by email. A host only names the recipients."""
 
 from datetime import UTC, datetime
-from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import needed_level
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.notifications.model import CHANNELS_LISTED_MAX, INCIDENT_TOOLS, Channel, Notify
+from croncord.domain.notifications.model import CHANNELS_LISTED_MAX, INCIDENT_TOOLS, Channel
 from croncord.features.discovery.messages import Difference, Draft
 from croncord.features.discovery.selection import Selected
 from croncord.service.alert_routing import Recipients, recipients
 from croncord.state.state import ClusterState
-
-_OUTPUT_LEVEL: Final = needed_level(Notify(on=("output",)))
 
 
 def with_cron_mail(state: ClusterState, spec: JobSpec, draft: Draft, node: str) -> JobSpec:
@@ -28,7 +24,7 @@ def with_cron_mail(state: ClusterState, spec: JobSpec, draft: Draft, node: str) 
         return spec
     channels, events = _routing(state, spec)
     needs_output = draft.mail_about != "failure" and "output" not in events
-    if needs_output and not notify.on and state.level >= _OUTPUT_LEVEL:
+    if needs_output and not notify.on:
         notify = replace(notify, on=(*events, "output"))
     if not notify.channels:
         wanted = _wanted(draft, node)
@@ -70,8 +66,6 @@ def explain_alerts(
 
 
 def _next_step(state: ClusterState, draft: Draft, missing: set[str], *, has_event: bool) -> str:
-    if draft.mail_about == "output" and state.level < _OUTPUT_LEVEL:
-        return "to keep the email, upgrade all nodes first"
     if not has_event:
         return f"to keep the email, add `{draft.mail_about}` to the job's notify.on"
     if draft.is_mail_local:

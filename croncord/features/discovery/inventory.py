@@ -55,7 +55,7 @@ class NodeEntries:
         adoptions: list[Adoption],
         imported: ImportedJobs,
     ) -> None:
-        self.node, self.reading, self._level = node, reading, state.level
+        self.node, self.reading = node, reading
         reply = reading.reply
         self.inventory = reply if isinstance(reply, Inventory) else Inventory()
         self.host = HostEntries(self.inventory)
@@ -88,7 +88,7 @@ class NodeEntries:
 
     def entry_view(self, owned: Owned, now: datetime) -> DiscoveredEntry:
         next_run = _next_run(owned, now)
-        inputs = owned, next_run, self._why_idle, self._level
+        inputs = owned, next_run, self._why_idle
         known = self.reading.views.get(owned.entry.id)
         if known is None or known[0] != inputs:
             known = self.reading.views[owned.entry.id] = inputs, self._entry_view(owned, next_run)
@@ -165,7 +165,7 @@ class NodeEntries:
         job, has_reply = owned.job, isinstance(self.reading.reply, Inventory)
         is_watched = adoption.phase == "adopted" and has_reply and self._is_current(adoption)
         if job and is_watched and (compared := self.host.changes.compare(adoption, job)):
-            return found or alert_text(adoption, job, compared, self._level)
+            return found or alert_text(adoption, job, compared)
         is_known = self.is_complete and self._is_current(adoption)
         return found or (adoption.alert if adoption.has_conflict and not is_known else "")
 

@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable, Sequence
 
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import FieldError, Invalid
 from croncord.features.discovery import operations as ops
 from croncord.features.discovery.changes.comparison import is_outdated
@@ -91,7 +90,6 @@ async def adoption_note(frame: Frame, request: web.Request, job: JobAnswer) -> P
         "job": job,
         "adoption": adoption,
         "scheduler": scheduler_of(adoption.entry.kind),
-        "can_respond": frame.services.replica.state.has(Rule.HOST_CHANGES),
         "is_outdated": is_outdated(adoption),
         "entry_id": _entry_id(adoption),
     }

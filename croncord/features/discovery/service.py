@@ -13,7 +13,6 @@ from datetime import datetime
 from typing import Literal
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, TooLarge
 from croncord.features.discovery import operations as ops
@@ -210,7 +209,7 @@ class DiscoveryService:
     async def outdated(self, caller: Caller, given: ReadInput) -> ops.OutdatedJobs:
         caller.require("admin")
         state = await self._client.read(stale=bool(given.stale))
-        found = filter(is_outdated, _with_jobs(state)) if state.has(Rule.HOST_CHANGES) else ()
+        found = filter(is_outdated, _with_jobs(state))
         names = sorted(state.jobs[it.key].name for it in found)
         jobs = [state.jobs[it.key] for it in _with_jobs(state)]
         authors = Authors(self._services)

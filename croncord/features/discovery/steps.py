@@ -258,7 +258,7 @@ class Steps:
             # The same time may already have a record, as a run that the pause skipped.
             run_id=run_id(job.id, tick, f"handover {self._adoption.request}"),
             nominal_time=tick,
-            business_date=date_for_command(self._state.level, job.spec, tick),
+            business_date=date_for_command(job.spec, tick),
             due_at=max(tick, self._now),
             trigger=Trigger.CATCH_UP,
             state=RunState.PENDING,

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from croncord.clock.changes import next_change
 from croncord.clock.pacing import paced
 from croncord.config.settings import Settings
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.errors import CronCordError, VersionChanged
@@ -224,16 +223,13 @@ class NodeHandover:
     def _compared(
         self, host: HostEntries, adoption: Adoption, job: Job, *, lacks_all: bool
     ) -> Adoption:
-        state = self._services.replica.state
         found = host.changes.compare(adoption, job)
         if found is None:
             return adoption
-        alert = alert_text(adoption, job, found, state.level, lacks_all=lacks_all)
-        if state.has(Rule.MISSING_ENTRIES):
-            adoption = replace(adoption, missing=what_is_missing(found, lacks_all=lacks_all))
-        if state.has(Rule.HOST_CHANGES):
-            entry = replace(adoption.entry, baseline=found.baseline)
-            adoption = replace(adoption, entry=entry, is_changed=bool(alert))
+        alert = alert_text(adoption, job, found, lacks_all=lacks_all)
+        adoption = replace(adoption, missing=what_is_missing(found, lacks_all=lacks_all))
+        entry = replace(adoption.entry, baseline=found.baseline)
+        adoption = replace(adoption, entry=entry, is_changed=bool(alert))
         return replace(adoption, has_conflict=bool(alert), alert=alert)
 
 
@@ -288,7 +284,7 @@ class AbandonedEntries:
     async def step(self) -> None:
         services = self._services
         state, now = services.replica.state, services.state_client.now()
-        if not services.state_client.leader() or state.level < ChangeAdoptions.needs_level:
+        if not services.state_client.leader():
             return
         new = {
             (it.name, it.joined_at): it

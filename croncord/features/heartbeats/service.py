@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
-from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
@@ -27,7 +26,7 @@ from croncord.service.auth.audit_events import PING_REPEAT_SECONDS
 from croncord.service.auth.users import sha256
 from croncord.service.state_client import caller_check
 from croncord.state.cluster.worker_orders import is_worker
-from croncord.state.heartbeats import AttachPingLog, PingEvent, RecordPing, ReportRun
+from croncord.state.heartbeats import AttachPingLog, PingEvent, RecordPing
 
 BODY_BYTES_MAX: Final = 2**20
 """A longer request body is truncated to its end."""
@@ -91,7 +90,7 @@ class PingService:
             exit_code=exit_code,
             rid=rid and sha256(rid)[:_RID_DIGEST_CHARACTERS],
             text=data.decode(errors="replace")[-MESSAGE_CHARACTERS_MAX:],
-            business_date=date_for_command(state.level, job.spec, now) if job else None,
+            business_date=date_for_command(job.spec, now) if job else None,
         )
         runs = self._state_client.state.external_runs.get(address.id)
         messages = runs.messages_of(ping.rid).encode() if runs else b""
@@ -112,26 +111,10 @@ class PingService:
         """Commit a ping. Returns the record of the run that it ended, if that can have a log."""
         token = caller_check.set(lambda: self._webhooks.confirm(ping.job_id, address))
         try:
-            if not self._state_client.state.has(Rule.HEARTBEAT_MONITORING):
-                await self._record_below_level_4(ping)
-                return None
             run: Run | None = await self._state_client.propose(lambda _at: ping)
             return run
         finally:
             caller_check.reset(token)
-
-    async def _record_below_level_4(self, ping: RecordPing) -> None:
-        if ping.event == "log":
-            return
-        report = ReportRun(
-            at=ping.at,
-            by=ping.by,
-            job_id=ping.job_id,
-            address_id=ping.address_id,
-            event=ping.event,
-            exit_code=ping.exit_code,
-        )
-        await self._state_client.propose(lambda _at: report)
 
     async def _store_log(self, run: Run, frames: bytes) -> None:
         """Store the log of a run that is already recorded, so that a failure loses only the log."""

@@ -17,7 +17,6 @@ from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
     check_nodes,
     current_jobs,
-    feature_level,
     print_cannot_run,
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
@@ -126,8 +125,7 @@ async def _create(
 
 async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Record the planned change in each item."""
-    level = await feature_level(client)
-    compare(items, await current_jobs(client), level)
+    compare(items, await current_jobs(client))
 
 
 async def _check(client: Transport, args: argparse.Namespace, items: Sequence[ImportedJob]) -> None:

@@ -19,11 +19,6 @@ from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import LIST_NODES, NodesQuery
 
 
-async def feature_level(client: Transport) -> int:
-    """Return the cluster feature level. The first release does not report one."""
-    return (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed or 1
-
-
 async def current_jobs(client: Transport) -> dict[str, Json]:
     """Return the jobs by name, as the node sent them, to compare them with definitions."""
     reply = await client.call_all(job_ops.LIST_JOBS, job_ops.JobsQuery())

@@ -18,11 +18,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec, Origin, script_sha256
+from croncord.domain.model import JobSpec, script_sha256
 from croncord.errors import Invalid
 from croncord.features.imports.container_commands import CONTAINER_NOTE, container_notes
 from croncord.features.imports.crontab.origin import (
@@ -148,20 +147,16 @@ def next_runs(spec: JobSpec, now: datetime, count: int) -> list[datetime]:
     return list(islice(Timetable.if_saved(spec, None, {}, now, spec.name).undecided(), count))
 
 
-def compare(
-    items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]], level: int
-) -> None:
+def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]]) -> None:
     """Record for each job whether the import creates it, updates it or leaves it unchanged.
 
     Settings that a user added and the source does not define, such as tags or a timeout, are
     preserved. A job of the same name with another origin is left alone. `current` holds jobs as the
-    API lists them, and `level` is the cluster feature level.
+    API lists them.
     """
     for item in items:
         if item.spec is None:
             continue
-        if not Rule.JOB_ORIGINS.applies_at(level):
-            item.spec = replace(item.spec, origin=Origin())
         job = current.get(item.spec.name)
         if job is None:
             item.change = "create"

@@ -4,18 +4,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import JobSpec
-from croncord.errors import Conflict, TooLarge
+from croncord.errors import TooLarge
 from croncord.features.imports.changes import Change, ChangeSet, nothing_imported
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import REJECTIONS
-from croncord.service.plans.comparison import Comparison, Step
+from croncord.service.plans.comparison import Step
 from croncord.service.plans.service import Planned
 
 _DEFAULTS: Final = {
@@ -31,7 +30,6 @@ class NodePlan:
     def __init__(self, services: Services, caller: Caller, changes: ChangeSet) -> None:
         self._services, self._caller = services, caller
         self._changes = changes
-        self._is_atomic = services.state_client.state.has(Rule.ATOMIC_PLANS)
         self.refused: dict[str, str] = {}
         self.notes: list[str] = []
 
@@ -44,24 +42,16 @@ class NodePlan:
                 self._caller.for_dry_run(),
                 DesiredJobs(jobs=tuple(jobs), delete=changes.deletions),
                 brief=True,
-                rules=None if self._is_atomic else _reject_renames,
             )
             if not changes.leave_out(planned.plan.errors):
                 break
         self.refused = {name: it.message for name, it in changes.refused.items()}
-        if planned.changes and not self._is_atomic:
-            self.notes.append(
-                "this import is not atomic: the jobs are saved one at a time, because the cluster "
-                f"has not been upgraded to feature level {Rule.ATOMIC_PLANS.level}"
-            )
         return planned
 
     async def apply(self, planned: Planned) -> None:
         if errors := planned.plan.errors:  # only a size limit concerns no single job
             raise TooLarge(errors[0].message, hint="Import fewer jobs at a time, or use the CLI.")
-        if not self._is_atomic:
-            await self._one_at_a_time(planned.changes)
-        elif planned.changes:
+        if planned.changes:
             await self._all_at_once([it for it in planned.steps if it.change != "unchanged"])
 
     async def _all_at_once(self, steps: Sequence[Step]) -> None:
@@ -82,18 +72,6 @@ class NodePlan:
         except REJECTIONS as error:
             self.refused |= {self._change(it).name: nothing_imported(error.message) for it in steps}
 
-    async def _one_at_a_time(self, steps: Sequence[Step]) -> None:
-        jobs, caller = self._services.jobs, self._caller
-        for change in map(self._change, steps):
-            name, spec, version, *_ = change
-            try:
-                if spec is None:
-                    await jobs.delete(caller, name, if_match=version)
-                else:
-                    await jobs.replace(caller, name, _definition(change), if_match=version)
-            except REJECTIONS as error:
-                self.refused[name] = error.message
-
     def _change(self, step: Step) -> Change:
         return self._changes.accepted[composed(step.name)]
 
@@ -106,11 +84,3 @@ def _definition(change: Change) -> Json:
 
 def _fields(change: Change) -> Json:
     return _definition(change) | {"renamed_from": change.renamed_from}
-
-
-async def _reject_renames(comparison: Comparison) -> None:
-    level = Rule.ATOMIC_PLANS.level
-    message = f"a rename needs feature level {level}; rename the job first, then import again"
-    for step in comparison.steps:
-        if step.renamed_from:
-            step.reject(Conflict(message))

@@ -151,7 +151,6 @@ class ImportContext:
     """The cluster state that an import is compared with."""
 
     jobs: ExistingJobs
-    level: int
     now: datetime
     calendars: Mapping[str, Calendar] = field(default_factory=dict)
 
@@ -184,7 +183,7 @@ class ImportService:
         if len(request.text) <= _SMALL_CHARACTERS:
             return await self._run(caller, request, previewed)
         async with self._services.large_inputs.hold(caller.name):
-            data = msgspec.json.encode((request, state.level, self._state_client.now()))
+            data = msgspec.json.encode((request, self._state_client.now()))
             await require_fits(try_reading, data, "the imported text")
             return await self._run(caller, request, previewed)
 
@@ -195,7 +194,6 @@ class ImportService:
             state = self._state_client.state
             context = ImportContext(
                 await ExistingJobs.read(state, caller),
-                state.level,
                 self._state_client.now(),
                 dict(state.calendars),
             )
@@ -401,9 +399,9 @@ def read_text(
 
 def try_reading(data: bytes) -> None:
     """Use the memory that `read_text` takes. The real reading reports errors."""
-    request, level, now = msgspec.json.decode(data, type=tuple[ImportWish, int, datetime])
+    request, now = msgspec.json.decode(data, type=tuple[ImportWish, datetime])
     with suppress(Invalid):
-        _, _, items = read_text(request, ImportContext(ExistingJobs({}, {}, {}), level, now))
+        _, _, items = read_text(request, ImportContext(ExistingJobs({}, {}, {}), now))
         msgspec.msgpack.encode([it.spec for it in items])  # saving copies text that jobs share
 
 
@@ -437,9 +435,7 @@ def _crontab(
         paused=request.paused,
     )
     candidates = context.jobs.of_crontab(home.name(crontab))
-    stale = compare_crontabs(
-        [crontab], lines, home, context.jobs, candidates=candidates, level=context.level
-    )
+    stale = compare_crontabs([crontab], lines, home, context.jobs, candidates=candidates)
     read_as = f"{_crontab_title(crontab)}, parsed with the rules of {cron.name}"
     return read_as, [*lines, *map(_stale_item, stale)]
 
@@ -489,7 +485,7 @@ def _export(
     items = read_found(
         found, prefix=request.prefix, paused=request.paused, now=context.now, count=_TIMES
     )
-    compare(items, context.jobs, context.level)
+    compare(items, context.jobs)
     # For an export, `compare` finds that a job changes, but not which of its fields.
     for item in items:
         if item.spec and item.change == "update":

@@ -3,7 +3,6 @@
 import hashlib
 from typing import NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import NotFound
 from croncord.service import Caller, Services
 
@@ -26,7 +25,7 @@ def run_key(services: Services, caller: Caller, job_id: str, key: str) -> RunKey
         is_own = _is_own_run(services, caller, run_id)
         return RunKey(key if is_own else scoped, is_known=is_own)
     # During an upgrade, a retry can reach a node that looks only for the given key.
-    return RunKey(scoped if state.has(Rule.MCP_KEYS_PER_TOKEN) else key, is_known=False)
+    return RunKey(scoped, is_known=False)
 
 
 def _is_own_run(services: Services, caller: Caller, run_id: str) -> bool:

@@ -3,7 +3,6 @@
 import logging
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.keep_alive import KeepChannelsAlive, needs_check, teams_channels
@@ -24,7 +23,7 @@ class KeepAlive(LeaderTask):
 
     async def step(self, status: ReplicaStatus) -> None:
         state, now = self._replica.state, to_milliseconds(self._clock.now())
-        if state.has(Rule.KEEP_ALIVE) and needs_check(state, now):
+        if needs_check(state, now):
             await self._replica.propose(KeepChannelsAlive(at=now, by=self._by, term=status.term))
 
     def log_failure(self, error: CronCordError) -> None:

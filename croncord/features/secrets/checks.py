@@ -19,7 +19,6 @@ from croncord.domain.capabilities import (
     required_capabilities,
     setting_for,
 )
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import accepts, is_leaving
 from croncord.domain.model import join_names
 from croncord.domain.node_model import Node
@@ -86,10 +85,6 @@ class SecretChecks:
                 results[name] = NodeSecretCheck(node=name, status="not_configured", detail=detail)
             elif not node.up:
                 results[name] = _unknown(name, "the node is down")
-            elif node.role == "worker" and not Rule.WORKER_SECRETS.applies_at(
-                node.level
-            ):  # it decrypts secrets itself
-                results[name] = _unknown(name, _too_old(name))
             else:
                 by_member[member_of.get(name, "") if node.role == "worker" else name].append(name)
 

@@ -9,7 +9,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.source_model import PendingCommit, Source
 from croncord.errors import Conflict, Invalid, NotFound, VersionChanged
 from croncord.features.sources.git import Commit, GitError
@@ -59,7 +58,7 @@ class SyncResults:
             subject=commit.subject,
             committed_at=commit.at,
             instead_of=instead_of,
-            skipped_content=self._storable(skipped_content),
+            skipped_content=skipped_content,
         )
 
     async def apply(
@@ -69,8 +68,7 @@ class SyncResults:
             return replace(command, at=at, batch=batch, records=tuple(planned.records))
 
         await self.require_unchanged(source)
-        if self._client.state.has(Rule.SOURCE_CONTENT):
-            command = await with_warnings(self._client, source, planned, command)
+        command = await with_warnings(self._client, source, planned, command)
         is_known = source.applied is not None and source.applied.warnings == command.warnings
         if (
             is_known
@@ -106,7 +104,7 @@ class SyncResults:
         self, source: Source, commit: str, content: str, planned: SourcePlan
     ) -> str:
         """Record an unapplied commit unless the status already says so. Return the new stamp."""
-        pending = pending_commit(commit, self._storable(content), planned)
+        pending = pending_commit(commit, content, planned)
         known = source.current_pending
         if known and not source.fetch_failures and is_same(known, pending):
             return source.stamp
@@ -135,6 +133,3 @@ class SyncResults:
                 )
             )
             log.warning("cannot fetch source %s: %s", source.name, text, extra={"action": "source"})
-
-    def _storable(self, content: str) -> str:
-        return content if self._client.state.has(Rule.SOURCE_CONTENT) else ""

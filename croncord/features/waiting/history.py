@@ -17,9 +17,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.business_date import date_of_run, day_start
+from croncord.domain.runs.business_date import date_of_run, date_zone, day_start_in
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.superseding import current_runs, event_order
@@ -112,9 +111,10 @@ class ResultSearch(LeaderTask):
         _log.warning("could not read the results that runs wait for: %s", error.message)
 
     async def _runs_on(self, job: Job, day: date) -> list[Run]:
-        levels = (Rule.BUSINESS_DATES.level, LEVEL)  # older runs can have dates of another zone
-        since = min(day_start(job.spec, day, it) for it in levels)
-        until = max(day_start(job.spec, day + timedelta(days=1), it) for it in levels)
+        spec = job.spec
+        zones = {date_zone(spec), spec.timezone}  # stored records can have dates of either
+        since = min(day_start_in(it, spec, day) for it in zones)
+        until = max(day_start_in(it, spec, day + timedelta(days=1)) for it in zones)
         return await self._read(RunFilter(job_id=job.id, since=since, until=until))
 
     async def _redated_runs(self, job: Job) -> list[Run]:

@@ -2,7 +2,6 @@
 
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.webhooks.repository_events import FORGE_NAMES
 from croncord.features.webhooks.service import WebhookService
@@ -70,11 +69,10 @@ class WebhooksPage:
         errors: dict[str, list[str]] = {}
         for each in invalid_fields(error):
             errors.setdefault(each.field, []).append(each.message)
-        can_respect_pauses = self._frame.services.replica.state.has(Rule.WEBHOOKS_RESPECT_PAUSES)
         context = {
             "job": await self._frame.services.jobs.get(caller, ref),
             "webhooks": (await self._webhooks.list_all(caller, ops.JobWebhooks(job=ref))).items,
-            "typed": typed or {"respect_pauses": "true" if can_respect_pauses else ""},
+            "typed": typed or {"respect_pauses": "true"},
             "error": error,
             "errors": errors,
             "created": created,

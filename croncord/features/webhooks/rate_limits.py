@@ -6,7 +6,6 @@ from typing import Final
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.service.auth.throttle import Throttled, TokenBuckets
 from croncord.service.state_client import StateClient
@@ -57,7 +56,7 @@ class WebhookLimits:
             limit,
         )
         now = self._state_client.now()
-        if not self._state_client.state.has(Rule.THROTTLING_ALERTS) or was_reported(address, now):
+        if was_reported(address, now):
             return
         report = RecordThrottling(at=now, job_id=job_id, address_id=address.id, limit=limit)
         try:

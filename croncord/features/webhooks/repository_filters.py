@@ -119,10 +119,6 @@ def filter_warnings(hook: RepositoryHook) -> Iterator[str]:
             yield f"{glob!r} starts the job even if CI fails; for a success, use {ci.example}"
 
 
-def names_ci_result(hook: RepositoryHook) -> bool:
-    return any(_is_result(_CI[hook.sender], it) for it in hook.events)
-
-
 def _unmatchable_patterns(hook: RepositoryHook) -> Iterator[FieldError]:
     """Yield the patterns that select no delivery. The services add events, so unknown names pass."""
     wanted = _ref_kinds(hook.branches)

@@ -15,7 +15,6 @@ from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Parameter
@@ -29,7 +28,6 @@ from croncord.features.webhooks.repository_filters import (
     default_events,
     filter_errors,
     filter_warnings,
-    names_ci_result,
 )
 from croncord.features.webhooks.results import Links, webhook_result
 from croncord.operations import Json
@@ -188,11 +186,6 @@ class WebhookService:
 
     def _warnings(self, hook: RepositoryHook) -> Iterator[str]:
         yield from filter_warnings(hook)
-        if names_ci_result(hook) and not self._state_client.state.has(Rule.CI_RESULT_FILTERS):
-            yield (
-                f"nodes below feature level {Rule.CI_RESULT_FILTERS.level} ignore CI results; "
-                "send deliveries only to upgraded nodes"
-            )
 
     # Requests to a webhook or ping URL
 

@@ -25,7 +25,6 @@ from typing import Any, Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import Node
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -430,8 +429,6 @@ class Agent:
     def _is_lost_and_runs(self, key: LogKey) -> bool:
         """Check whether an attempt that is marked as lost still runs here and may continue."""
         state = self._replica.state
-        if not state.has(Rule.LOST_RUNS_RECONNECT):
-            return False
         run = lost_attempt(state, self._name, key.run_id, key.attempt)
         return run is not None and run.kill is None and self._runner.is_alive(key)
 

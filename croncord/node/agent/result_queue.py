@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule, needed_level
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.gates import is_for_boot_or_join
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -131,7 +131,6 @@ class ResultQueue:
         self._on_committed = on_committed
         self._results: list[RunResult] = []
         self._arrived = asyncio.Event()
-        self._has_read_level = False
 
     @property
     def is_empty(self) -> bool:
@@ -183,25 +182,10 @@ class ResultQueue:
         if any(it.fault for it in batch) and not self._replica.state.has(Rule.RESULT_FAULTS):
             await self._replica.barrier()  # after a restart, this node may not know the level yet
         if not self._replica.state.has(Rule.RESULT_FAULTS):
-            batch = tuple(map(self._below_level_8, batch))
-        has_details = any(
-            it.error or it.execution or it.reason is Reason.NODE_STOPPED for it in batch
-        )
-        if has_details and not (
-            self._has_read_level or self._replica.state.has(Rule.ATTEMPT_DETAILS)
-        ):
-            await self._replica.barrier()  # after a restart, this node may not know the level yet
-            self._has_read_level = True
-        if self._replica.state.has(Rule.ATTEMPT_DETAILS):
-            return batch
-        batch = tuple(map(self._below_level_5, batch))
-        if not self._replica.state.has(Rule.EXTENDED_RESULTS) and any(map(_needs_level_4, batch)):
-            await self._replica.barrier()  # outputs must not be dropped because of a stale level
-        if self._replica.state.has(Rule.EXTENDED_RESULTS):
-            return batch
-        return tuple(map(_below_level_4, batch))
+            batch = tuple(map(self._at_level_7, batch))
+        return batch
 
-    def _below_level_8(self, result: RunResult) -> RunResult:
+    def _at_level_7(self, result: RunResult) -> RunResult:
         """Report a fault as a failure without an exit code, which could count as a success."""
         if result.fault is None:
             return result
@@ -215,32 +199,3 @@ class ResultQueue:
         if meaning is not RunState.SUCCEEDED:
             return result
         return msgspec.structs.replace(result, state=RunState.FAILED, exit_code=None, error=error)
-
-    def _below_level_5(self, result: RunResult) -> RunResult:
-        if result.reason is Reason.NODE_STOPPED:
-            # Without a reason, the exit code of the script's trap could count as a success.
-            result = msgspec.structs.replace(result, reason=None, exit_code=None)
-            run = self._replica.state.run(result.run_id)
-            job = run and self._replica.state.job_version(run.job_id, run.job_version)
-            if job and job.spec.delivery == "at_least_once":  # which repeats only a lost run
-                result = msgspec.structs.replace(result, state=RunState.LOST)
-        return msgspec.structs.replace(result, error="", execution=None)
-
-
-def _needs_level_4(result: RunResult) -> bool:
-    return needed_level(result) >= Rule.EXTENDED_RESULTS.level
-
-
-def _below_level_4(result: RunResult) -> RunResult:
-    if not _needs_level_4(result):
-        return result
-    messages = msgspec.structs.replace(
-        result.messages,
-        sealed_outputs={},
-        sealed_for=None,
-        rejected_outputs={},
-        warnings=(),
-        items=(),
-        items_error="",
-    )
-    return msgspec.structs.replace(result, messages=messages, image_digest="", kill_proof="tree")

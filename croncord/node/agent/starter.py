@@ -11,7 +11,6 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -111,7 +110,7 @@ class Starter:
         job = self._replica.state.job_version(run.job_id, run.job_version)
         if job is None:
             raise NotStarted("the job definition no longer exists")
-        if detail := self._skip_cause(run):  # see `Rule.NODES_SKIP_RUNS`
+        if detail := self._skip_cause(run):
             return self._ended(key, RunState.KILLED, Reason.PAUSED, detail)
         job = _with_trusted_tags(job)
         if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
@@ -162,8 +161,6 @@ class Starter:
             secrets=self._inputs.secrets(run, job.spec, inputs),
             not_before=self._instant_of(run),
         )
-        if not self._replica.state.has(Rule.ARTIFACTS):
-            request = msgspec.structs.replace(request, files_bytes=None)
         await self._launch(request)
         return None
 

@@ -5,7 +5,6 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
@@ -116,5 +115,5 @@ def _result(run: Run) -> dict[str, object]:
 
 def _may_have_secrets(state: ClusterState, run: Run) -> bool:
     job = state.job_version(run.job_id, run.job_version)
-    may_inherit = state.has(Rule.STEP_INHERITANCE) and bool(run.upstream)
+    may_inherit = bool(run.upstream)
     return job is None or may_inherit or bool(job.spec.secrets or run.secrets)

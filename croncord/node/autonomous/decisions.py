@@ -7,7 +7,6 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from croncord.domain.delegation import Action, Entry
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.scheduled_times import due_at
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
@@ -59,7 +58,7 @@ def new_entry(job: Job, time: datetime, action: Action, at: datetime, detail: st
         action=action,
         at=at,
         job_version=job.version,
-        business_date=date_for_command(LEVEL, job.spec, time),
+        business_date=date_for_command(job.spec, time),
         set_back_at=recurs_since(job, time),
         parameters=Timetable(job, {}).parameter_values(time) or None,
         detail=detail,

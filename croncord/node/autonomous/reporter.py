@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.domain.delegation import REPORT_ENTRIES_MAX, Delegation, Entry
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.node.autonomous.journal import LocalJob
 from croncord.protocol.ports import LogKey
@@ -167,7 +166,7 @@ class Reporter:
     def _early(
         self, local: LocalJob, owner: Delegation, after: datetime, now: datetime, room: int
     ) -> tuple[Entry, ...]:
-        if self._is_for_backlog or not self._replica.state.has(Rule.EARLY_REPORTS):
+        if self._is_for_backlog:
             return ()
         return tuple(owner.early_entries(local.entries.after(max(after, now)), now)[:room])
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.cluster import TOLERANCE
 from croncord.domain.delegation import REPORT_WITHIN, Entry, run_of
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError, StoreError
@@ -190,7 +189,7 @@ class LocalStarts:
                 )
 
     def _run_of(self, local: LocalJob, job: Job, entry: Entry) -> Run:
-        return run_of(job, self._name, local.terms.target, local.progress.shard, entry, level=LEVEL)
+        return run_of(job, self._name, local.terms.target, local.progress.shard, entry)
 
     def _unless_released(self, local: LocalJob, job: Job, entry: Entry) -> Entry:
         cause = local.terms.is_adopted and self._host.release_cause(self._run_of(local, job, entry))

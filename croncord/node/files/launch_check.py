@@ -11,7 +11,6 @@ from datetime import datetime
 from typing import Any, Final
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, WaitCondition
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import Condition
@@ -55,9 +54,7 @@ class LaunchCheck:
         """By run ID and fence."""
 
     def applies_to(self, run: Run) -> bool:
-        if self._check is None or run.wait is None or not run.wait.needs_launch_check:
-            return False
-        return self._replica.state.has(Rule.FILES_AT_LAUNCH)
+        return self._check is not None and run.wait is not None and run.wait.needs_launch_check
 
     def passed(self, runs: Iterable[Run]) -> list[Run]:
         """Return the runs that may be claimed now, and start to check the others."""

@@ -12,7 +12,6 @@ from typing import Final, NamedTuple
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.protocol.file_checks import (
     EXCEPTIONS_MAX,
@@ -233,11 +232,10 @@ class FileWatcher:
         return statuses
 
     def _finding(self, run_id: str, files: Sequence[FileInfo]) -> Finding:
-        has_sizes = self._replica.state.has(Rule.FILES_AT_LAUNCH)
         return Finding(
             run_id=run_id,
             files=tuple((it.ctime_ns, it.path) for it in files),
-            sizes=tuple(it.size for it in files) if has_sizes else (),
+            sizes=tuple(it.size for it in files),
         )
 
     def _choose(

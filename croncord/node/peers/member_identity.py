@@ -71,9 +71,7 @@ class MemberIdentity:
                 await self._clock.sleep(PERIOD_SECONDS)
 
     async def _try_to_take(self, request_id: bytes) -> bool:
-        """Return False if the cluster feature level is too low or this node is not registered."""
-        if self._replica.state.level < TakeIdentity.needs_level:
-            return False
+        """Return False if this node is not registered."""
         await self._replica.barrier()
         me = self._own_record()
         if me is None:

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
@@ -123,7 +123,7 @@ class Attachment:
         self.has_unreported_times: Callable[[], bool] = bool
         self._refused: tuple[float, float] | None = None
         """The first and last refusal as a duplicate since the last connection."""
-        self._state = ClusterState()
+        self._state = ClusterState(level=OLDEST_LEVEL)
         self._upstream_runs: dict[str, Run] = {}
         self.adopted_jobs: tuple[str, ...] = ()
         self.members: dict[str, str] = {}
@@ -361,17 +361,15 @@ class Attachment:
     async def _rotate_key(self, link: MemberLink) -> None:
         """Ask for the next key until the member issues one, then store it and reconnect with it."""
         while True:
-            wait_seconds = RETRY_SECONDS
-            if self._state.has(Rule.WORKER_KEYS):
-                try:
-                    received = (await link.ask(RenewKey(), NextKey)).key
-                    if received is not None:
-                        self._credentials.replace_key(received)
-                        break
-                    wait_seconds = KEY_CHECK_SECONDS
-                except (CronCordError, OSError) as error:
-                    log.warning("cannot get a new worker key yet: %s", error)
-                    wait_seconds = KEY_RETRY_SECONDS
+            try:
+                received = (await link.ask(RenewKey(), NextKey)).key
+                if received is not None:
+                    self._credentials.replace_key(received)
+                    break
+                wait_seconds = KEY_CHECK_SECONDS
+            except (CronCordError, OSError) as error:
+                log.warning("cannot get a new worker key yet: %s", error)
+                wait_seconds = KEY_RETRY_SECONDS
             await self._clock.sleep(wait_seconds)
         log.info("reconnecting with a new worker key")
         await link.close()

@@ -19,7 +19,6 @@ from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Final, Literal, TypeVar
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import FILES_FROM, LogInfo
 from croncord.errors import CronCordError, Forbidden, StoreError, Unreachable
@@ -216,9 +215,7 @@ class RemoteLogs:
         if key in self._uploads or key in self._attachment.earlier_attempts:
             return False
         run = state.open_runs.get(key.run_id)
-        if run is None or run.trigger is Trigger.MANUAL:  # a user may be following its log
-            return False
-        return state.has(Rule.WHOLE_LOG_UPLOADS)
+        return run is not None and run.trigger is not Trigger.MANUAL  # a user may follow its log
 
     async def _link_for_whole_log(self, key: LogKey) -> MemberLink:
         """Prefer the open connection, so that a failover does not cause a new one for each log."""

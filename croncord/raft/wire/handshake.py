@@ -38,8 +38,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from croncord.domain.feature_level import Rule
-
 PROTOCOL: Final = "croncord-raft-1"
 _LEVEL_MARK: Final = ", level "
 HELLO_BYTES_MAX: Final = 1024
@@ -149,8 +147,7 @@ class Handshake:
         public = self._private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
         self.hello = msgspec.msgpack.encode(
             Hello(
-                protocol=PROTOCOL
-                + (f"{_LEVEL_MARK}{level}" if Rule.LEVEL_MARKS.applies_at(level) else ""),
+                protocol=f"{PROTOCOL}{_LEVEL_MARK}{level}",
                 name=name,
                 address=address,
                 sealed=secret is not None,

@@ -5,7 +5,6 @@
 
 from enum import Enum, auto
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import Skip, is_scheduled, overlap_with
 from croncord.domain.runs.gates import gates_of, is_for_boot_or_join, queues
@@ -179,9 +178,9 @@ class ConcurrencyPolicy:
         """Return an overlap or its true cause. None lets the run wait, as a deferred one does."""
         if assigned.decided_at > run.decided_at:
             if run.reason in WITHOUT_NODE:
-                return without_node(self._state, Obstacle(run.reason, run.detail), Reason.OVERLAP)
+                return without_node(Obstacle(run.reason, run.detail))
             if self._placer.is_passed_over(run, job) and (found := self._placer.obstacle_of(run)):
-                return without_node(self._state, found, Reason.OVERLAP)
+                return without_node(found)
         if not self._is_judged_by_script(run, job, assigned):
             return overlap_with(assigned.id)
         return Deferrals(self._state, self._facts, self._placer).skip_behind(run, job, assigned)
@@ -190,7 +189,7 @@ class ConcurrencyPolicy:
         """Whether it is a scheduled run that was not deferred, because it was to start later."""
         if not is_scheduled(run) or is_for_boot_or_join(run) or job.spec.wait_for:
             return False
-        return self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES) and assigned.due_at < run.due_at
+        return assigned.due_at < run.due_at
 
     def _replace(self, run: Run, job: Job, assigned: list[Run]) -> Skip | None:
         """Apply the `replace` policy: the newest queued run kills assigned runs; others are skipped."""
@@ -199,7 +198,7 @@ class ConcurrencyPolicy:
             return self._skip_beside(run, job, newer[0]) if newer else None
         if self._newest_of(run, job) != run.id:
             if is_scheduled(run) and (obstacle := self._obstacle_before(run, assigned)):
-                return without_node(self._state, obstacle, Reason.REPLACED)
+                return without_node(obstacle)
             return Skip(Reason.REPLACED, "")
         at, by = self._facts.now, self._facts.by
         for other in assigned:

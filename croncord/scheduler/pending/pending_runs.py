@@ -2,7 +2,6 @@
 
 from datetime import datetime, timedelta
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs import start_window
@@ -273,8 +272,6 @@ class PendingRuns:
         gates, job = gates_of(run), self._state.jobs.get(run.job_id)
         if gates.calendar != "start_time" or run.attempt > 1 or job is None:
             return True
-        if not self._state.has(Rule.CALENDAR_AT_START):
-            return True  # older releases would not send the notification
         try:
             cause = skip_cause(self._state, job, gates, self._facts.now)
         except ScheduleError as error:  # a time zone that this node does not know
@@ -286,8 +283,6 @@ class PendingRuns:
 
     def _was_allowed(self, run: Run, job: Job) -> bool:
         """Whether the blackout began after the run was triggered, so that it holds the run."""
-        if not self._state.has(Rule.CALENDARS_HOLD):
-            return False
         # A blackout that a user declares later, such as for today, can cover the time of the trigger.
         calendars = filter(None, map(self._state.calendars.get, job.spec.calendars))
         if any(it.updated_at > run.decided_at for it in calendars):
@@ -334,7 +329,7 @@ class PendingRuns:
             self._wait_for_node(run, job, placed)
         elif not (run.node and is_blocked(self._state, run)):
             self._assign(run, job, placed)
-        elif self._state.has(Rule.REQUEUE_RUNS):
+        else:
             # Since its assignment, a lost run has reconnected or a newer version's run has started.
             self._requeue(run)
 
@@ -349,7 +344,7 @@ class PendingRuns:
         self._locks.grant(run.id, run.locks)
         business_date = None
         if not run.business_date:
-            business_date = date_for_command(self._state.level, job.spec, run.nominal_time)
+            business_date = date_for_command(job.spec, run.nominal_time)
         self._assignments.append(
             Assignment(
                 run_id=run.id,
@@ -367,7 +362,7 @@ class PendingRuns:
             return
         # After a boot, the node would claim its run without asking whether the host was off.
         may_be_off = run.node in self._unreachable and start_window.catch_up_host(job.spec)
-        if (may_be_off or self._blocks_others(run, job)) and self._state.has(Rule.REQUEUE_RUNS):
+        if may_be_off or self._blocks_others(run, job):
             self._requeue(run)
             return
         self._scan.found_no_node(run)

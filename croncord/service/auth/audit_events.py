@@ -1,7 +1,7 @@
 """Audit entries for events that change nothing: sign-ins, downloads and pings.
 
 Such a request never fails or waits long because of its entry. Without a quorum the entry waits in this
-node's memory. Below feature level 4 there is only a line in the daemon log.
+node's memory.
 """
 
 import asyncio
@@ -63,9 +63,6 @@ class AuditEvents:
             job_id=job_id,
             detail=detail,
         )
-        if self._state_client.state.level < RecordEvent.needs_level:
-            _log_event(logging.INFO, "not in the audit log below feature level 4", event)
-            return
         request_id = secrets.token_bytes(REQUEST_ID_BYTES)
         can_commit = not self._waiting and self._state_client.leader() is not None
         if can_commit and await self._commit(request_id, event):

@@ -10,7 +10,6 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
@@ -96,7 +95,7 @@ class DependencyRights:
 
     def kept_downstream(self, spec: JobSpec, old: Job | None) -> tuple[str, ...] | None:
         """Return the IDs of the jobs that stay downstream if the job leaves a team; else None."""
-        if old is None or not self._state.has(Rule.JOB_RIGHTS):
+        if old is None:
             return None
         lost = set(old.spec.tags).difference(spec.tags)
         if not lost or all(lost.isdisjoint(it.tags) for each in self._teams for it in each.grants):
@@ -150,7 +149,5 @@ def with_authorized_upstream(state: ClusterState, deleted: DeletedJob) -> Job:
 def suspended_by_deletion(state: ClusterState, caller: Caller, job_id: str) -> tuple[str, ...]:
     """Return the IDs of the downstream jobs that the caller cannot edit."""
     job = state.jobs.get(job_id)
-    downstream = (
-        state.downstream_jobs(job.name) if job is not None and state.has(Rule.JOB_RIGHTS) else []
-    )
+    downstream = state.downstream_jobs(job.name) if job is not None else []
     return tuple(it.id for it in downstream if not caller.may_job("edit", it.spec.tags))

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.capabilities import CONTAINER_NETWORK, named_resources, offers, setting_for
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.errors import FieldError, Invalid
@@ -41,8 +40,6 @@ def require_definition(
         raise Invalid([FieldError("tags", message)])
     _require_secrets(state, caller, spec, old)
     _require_named_resources(state, caller, spec, old)
-    if not state.has(Rule.JOB_RIGHTS):
-        return JobRights()
     if caller.is_adopting and old is not None:
         # Another user needs a confirmation of the edits, so only that lifts a restriction.
         needs_own_user = old.rights.needs_own_user and spec.user == old.spec.user

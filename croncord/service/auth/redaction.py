@@ -7,7 +7,6 @@ from typing import TypeVar
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Dependency, Job, JobSpec, WaitCondition, join_names
 from croncord.domain.runs.lifecycle import Reason
@@ -168,7 +167,7 @@ def redacted_errors(
         fields = [it.field for it in error.errors]
         if sees_all(caller) or spec is None or fields not in (["after"], ["wait_for"]):
             raise
-        former = old.name if old is not None and state.has(Rule.RENAME_UPSTREAM_JOBS) else ""
+        former = old.name if old is not None else ""
         found = (state.job_named(name) for name in circle(state, job_id, spec, former))
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
         if not names:

@@ -8,7 +8,6 @@ import logging
 from datetime import UTC
 from typing import Final
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.service.state_client import StateClient
 from croncord.state.auth.tokens import RecordTokenUse
@@ -58,4 +57,4 @@ class TokenUsage:
     def _is_new(self, token_id: str, day: str) -> bool:
         state = self._state_client.state
         token = state.tokens.get(token_id)
-        return state.has(Rule.TOKEN_USAGE) and token is not None and token.last_used_on < day
+        return token is not None and token.last_used_on < day

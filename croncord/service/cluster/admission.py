@@ -8,7 +8,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord import __version__
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import JoinToken, Node, NodeRole
 from croncord.domain.runs.record import milliseconds
@@ -201,7 +200,7 @@ class AdmissionService:
             )
 
     def _gets_key(self, request: JoinRequest) -> bool:
-        return request.role == "worker" and self._state_client.state.has(Rule.WORKER_KEYS)
+        return request.role == "worker"
 
     def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
         """Return the key that was issued for this request, which may be a retry."""

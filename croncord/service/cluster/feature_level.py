@@ -9,7 +9,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import (
     held_by,
     hold_level,
-    nodes_to_upgrade,
+    nodes_below,
     release_level,
 )
 from croncord.state.state import ClusterState
@@ -17,7 +17,7 @@ from croncord.state.state import ClusterState
 
 def level_view(state: ClusterState) -> LevelView:
     """Return the feature level and what prevents it from rising."""
-    below = [] if state.level >= LEVEL else nodes_to_upgrade(state, LEVEL)
+    below = [] if state.level >= LEVEL else nodes_below(state, LEVEL)
     return LevelView(
         agreed=state.level,
         newest=max(LEVEL, state.level),

@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import JoinToken, Node, NodeRole
 from croncord.errors import FieldError, Invalid, NotFound
@@ -203,11 +202,7 @@ class JoinTokenService:
         return "\n".join(lines)
 
     def _needs_certificate(self, token: JoinToken) -> bool:
-        is_provided = (
-            self._state_client.state.has(Rule.WORKER_KEYS)
-            if token.role == "worker"
-            else self._tls_auto
-        )
+        is_provided = token.role == "worker" or self._tls_auto
         return bool(self._authority()) and not is_provided
 
     def _options_beside_members(self, token: JoinToken) -> list[str]:

@@ -5,7 +5,6 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError, Forbidden, Unauthenticated
 from croncord.protocol.join import OwnKey
 from croncord.protocol.worker import Attach, DuplicateNode, NextKey, cluster_secret_proof, masked
@@ -89,7 +88,7 @@ class WorkerAccess:
         node = state.nodes[self._name]
         is_free = not is_held_by_other(node, instance, self._now())
         is_wanted = self._greeting.wants_orders and node.instance != instance
-        if is_free and is_wanted and self._has_credential() and state.has(Rule.WORKER_KEYS):
+        if is_free and is_wanted and self._has_credential():
             await self._replica.propose(
                 TakeIdentity(
                     at=self._now(), by=f"node:{node.name}", name=node.name, instance=instance

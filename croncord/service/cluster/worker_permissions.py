@@ -107,8 +107,7 @@ def _own_entry(entry: Entry, owner: Delegation, state: ClusterState) -> Entry:
     day = entry.business_date
     if entry.action == "returned":  # another node may run it, so the worker must not pick its date
         with suppress(OverflowError):  # a time that is too far off to be recorded
-            day = date_for_command(state.level, job.spec, entry.time)
-    # Below `Rule.DELEGATED_VERSIONS`, the state would record any version.
+            day = date_for_command(job.spec, entry.time)
     return msgspec.structs.replace(entry, job_version=job.version, business_date=day)
 
 

@@ -14,15 +14,11 @@ from typing import Final
 
 import msgspec
 
-from croncord import __version__
-from croncord.domain.feature_level import Rule
-from croncord.domain.model import join_names
 from croncord.domain.node_model import JoinToken, Node
-from croncord.errors import Conflict, Forbidden, NotReady
+from croncord.errors import Conflict, Forbidden
 from croncord.protocol.join import EPHEMERAL_SECONDS, WORKER_TOKEN_ID, JoinRequest
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.join_tokens import PutJoinToken
-from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime(2200, 1, 1, tzinfo=UTC)
@@ -39,7 +35,6 @@ async def prepare_admission(state_client: StateClient, request: JoinRequest) -> 
             "the token of worker_token_file is only valid for the worker role",
             hint="Start the node with --role worker, or create a join token for a member.",
         )
-    _check_cluster_is_ready(state)
     old = state.nodes.get(request.name)
     if old is not None and old.only_for and old.join_token == WORKER_TOKEN_ID:
         raise Conflict(
@@ -49,23 +44,6 @@ async def prepare_admission(state_client: StateClient, request: JoinRequest) -> 
     if WORKER_TOKEN_ID not in state.join_tokens:
         by = f"node:{state_client.replica.status().name}"
         await state_client.propose(lambda at: PutJoinToken(at=at, by=by, token=_record(at, by)))
-
-
-def _check_cluster_is_ready(state: ClusterState) -> None:
-    members = (state.nodes[name] for name in members_of(state))
-    if not state.has(Rule.WORKER_KEYS):
-        raise NotReady(
-            f"worker_token_file needs cluster feature level {Rule.WORKER_KEYS.level}, but the "
-            f"cluster is at feature level {state.level}",
-            hint="A new cluster raises it within seconds. Otherwise, run `croncord doctor`.",
-        )
-    if older := [
-        it.name for it in members if not it.joining and not Rule.WORKER_TOKEN.applies_at(it.level)
-    ]:
-        raise NotReady(
-            f"these members do not support worker_token_file: {join_names(older)}",
-            hint=f"Upgrade them to CronCord {__version__}.",
-        )
 
 
 def _record(at: datetime, by: str) -> JoinToken:

@@ -20,7 +20,6 @@ from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.lookup import find_job, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient, error_of, require_replicable
-from croncord.state.apply import as_worded
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.command import Command
 from croncord.state.jobs import PutJob
@@ -102,7 +101,7 @@ class JobDraft:
         assert isinstance(command, Step)
         real = self._state_client.state  # a draft has no delegations
         refused = command.check_delegations(real) if isinstance(command, PutJob) else None
-        outcome = as_worded(self.state, refused or self.state.attempt(command))
+        outcome = refused or self.state.attempt(command)
         if outcome.refusal is not None:
             raise error_of(outcome.refusal)
         self.steps.append(command)

@@ -7,7 +7,6 @@ from typing import Any
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.eligibility import job_exclusions, may_run
 from croncord.domain.jobs.validation import environment_errors
@@ -101,7 +100,7 @@ class ManualRuns:
 
         require_variables(state, caller, job, environment, parameters, files)
         _check_fields(state, job, request, idempotency_key)
-        day = self._requested_date(state, job, request)
+        day = self._requested_date(job, request)
         run_at = self._requested_time(caller, job, at)
         files, kept = await self._inputs_like(caller, job, like, files)
         values = await run_values(
@@ -131,8 +130,8 @@ class ManualRuns:
                     job_id=job.id,
                     run_id=id_with_files if given else run_id(job.id, due, key, node),
                     run_at=run_at,
-                    business_date=day or date_for_command(state.level, job.spec, due),
-                    is_date_given=day is not None and state.has(Rule.OPEN_FAILURES),
+                    business_date=day or date_for_command(job.spec, due),
+                    is_date_given=day is not None,
                     environment=values.environment,
                     secrets=values.secrets,
                     given=given,
@@ -148,7 +147,7 @@ class ManualRuns:
                 value = await self._state_client.propose(command)
         return self._runs.started(caller, value)
 
-    def _requested_date(self, state: ClusterState, job: Job, request: RunRequest) -> date | None:
+    def _requested_date(self, job: Job, request: RunRequest) -> date | None:
         """Return the business date, if the request names one. Raises Invalid.
 
         A past date is rejected if the run would wait for the next new file, which may be today's.
@@ -157,7 +156,7 @@ class ManualRuns:
             return None
         day = read_business_date(request.business_date)
         if request.wait_for and (problem := past_date_problem(job.spec)):
-            today = date_for_command(state.level, job.spec, self._state_client.now())
+            today = date_for_command(job.spec, self._state_client.now())
             if today and day < today:
                 raise Invalid([FieldError("business_date", f"{day} is in the past, and {problem}")])
         return day

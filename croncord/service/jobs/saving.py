@@ -7,7 +7,6 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobRights, JobSpec
@@ -82,13 +81,10 @@ async def save_job(
             at=at,
             by=caller.name,
             job_id=job_id,
-            # Below feature level 4, only the latest read can tell whether the job is paused.
             spec=replace(spec, paused=old.spec.paused) if old and keeps_paused else spec,
-            keeps_paused=keeps_paused and store.state.has(Rule.ATOMIC_PLANS),
+            keeps_paused=keeps_paused,
             next_due=timetable.job.next_due,
-            decided_until=old.decided_until
-            if old and store.state.has(Rule.SAVE_CHECKS_PROGRESS)
-            else None,
+            decided_until=old.decided_until if old else None,
             calendar_revision=calendar_revision(store.state, spec),
             move=move,
             expect_version=expect_version,

@@ -36,7 +36,7 @@ class TagService:
         cache, now = self._state_client.cache, self._state_client.now()
         key = ("tags", visibility_key(caller), query.sort, values_of(query.tag))
         # A failure that was given up stops counting after a time.
-        has_expiry = any(state.failures.acknowledged_counts.values()) or state.acknowledgments
+        has_expiry = any(state.failures.acknowledged_counts.values())
         index = self._state_client.replica.status().applied_index
         stamp = (query, index, now.replace(microsecond=0) if has_expiry else None)
         found: ops.TagPage | None = cache.find(key, stamp)

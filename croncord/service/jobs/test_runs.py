@@ -79,7 +79,7 @@ class JobTestService:
                 run_id=run_id(job_id, at, "trial"),
                 spec=_within_limits(spec),
                 rights=rights,
-                business_date=date_for_command(self._state_client.state.level, spec, at),
+                business_date=date_for_command(spec, at),
             )
         )
         return self._runs.started(caller, value)

@@ -9,7 +9,7 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import asdict, astuple
 
-from croncord.domain.fields import write_compatible, write_fields
+from croncord.domain.fields import write_fields, write_sparse
 from croncord.domain.jobs.result import JobResult
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
@@ -47,7 +47,7 @@ class _Script(StrEnum):
 
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
     """Return the job definition in request format."""
-    fields = write_compatible(spec) | _times_json(spec)
+    fields = write_sparse(spec) | _times_json(spec)
     fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
     fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])
     fields["after"], fields["locks"] = list(fields["after"]), list(fields["locks"])
@@ -106,7 +106,7 @@ def job_definition(spec: JobSpec, *, script: bool = True) -> JobDefinition:
     """Convert only the fields that are set: the others would be most of a long list's cost."""
     defaults, converted = _blank_job()
     fields = {
-        name: write_compatible(it) if isinstance(it, msgspec.Struct) else write_fields(it)
+        name: write_sparse(it) if isinstance(it, msgspec.Struct) else write_fields(it)
         for name, it, default in zip(spec.__struct_fields__, astuple(spec), defaults, strict=True)
         if it is not default and it != default and name != "script"
     }

@@ -59,7 +59,7 @@ class DateWarnings:
     async def _lacking_dates(self, other: Job, awaited: dict[date, date]) -> list[str]:
         if not self._has_fixed_times(other):
             return []
-        today = business_date(other.spec, self._now, self._state.level)
+        today = business_date(other.spec, self._now)
         wanted = paced(dict.fromkeys(awaited.values()))
         lacking = [it async for it in wanted if it > today and not self._dates.is_due(other, it)]
         if not lacking:

@@ -6,7 +6,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import (
     CronCordError,
@@ -32,7 +31,6 @@ from croncord.service.auth.redaction import redact_job
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.check import REJECTIONS
-from croncord.service.jobs.saving import save_job
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job
 from croncord.service.plans.bulk_patch import check_request, edited_fields
@@ -90,18 +88,11 @@ class BulkEditService:
 
     async def _split(self, steps: Sequence[Step]) -> tuple[list[list[Step]], list[str]]:
         """Return the steps of each command, and a note if there are several commands."""
-        if self._state_client.state.has(Rule.ATOMIC_PLANS):
-            parts = in_parts(steps, [definition_bytes(_spec(it)) async for it in paced(steps)])
-            how = (
-                f"in {len(parts)} parts, because one change is limited to {CHANGES_MAX:,} jobs and "
-                f"{CHANGE_BYTES_MAX // 2**20} MiB"
-            )
-        else:
-            parts = [[it] for it in steps]
-            how = (
-                "one at a time, because the cluster has not been upgraded to feature level "
-                f"{Rule.ATOMIC_PLANS.level}"
-            )
+        parts = in_parts(steps, [definition_bytes(_spec(it)) async for it in paced(steps)])
+        how = (
+            f"in {len(parts)} parts, because one change is limited to {CHANGES_MAX:,} jobs and "
+            f"{CHANGE_BYTES_MAX // 2**20} MiB"
+        )
         if len(parts) <= 1:
             return parts, []
         return parts, [f"This change is not atomic: the jobs are saved {how}."]
@@ -129,7 +120,7 @@ class BulkEditService:
     ) -> None:
         async for part in paced(parts):
             try:
-                await self._commit(caller, part)
+                await self._plans.commit(caller, part)
             except CronCordError as error:
                 is_rejection = isinstance(error, REJECTIONS)
                 if part is parts[0] and not is_rejection:
@@ -141,25 +132,6 @@ class BulkEditService:
                     return
             else:
                 results |= {it: replace(results[it], result="updated") for it in part}
-
-    async def _commit(self, caller: Caller, part: list[Step]) -> None:
-        client = self._state_client
-        if client.state.has(Rule.ATOMIC_PLANS):
-            await self._plans.commit(caller, part)
-            return
-        [step] = part
-        assert step.old is not None
-        await client.read()  # the job may have been paused since
-        await save_job(
-            client,
-            self._patterns,
-            caller,
-            step.job_id,
-            _spec(step),
-            expect_version=step.old.version,
-            cluster=client,
-            keeps_paused=step.keeps_paused,
-        )
 
 
 async def _add_steps(body: ops.BulkEditBody, steps: list[Step], comparison: Comparison) -> None:

@@ -24,7 +24,6 @@ from croncord.service.patterns import PatternChecker
 from croncord.service.plans.new_times import new_times
 from croncord.service.plans.staging import staged
 from croncord.service.state_client import SchedulerBehind, StateClient
-from croncord.state.cluster.feature_level import check_level
 from croncord.state.command import Command
 from croncord.state.jobs import PutJob, is_due
 from croncord.state.plans.batch import ApplyJobs, JobBatch
@@ -78,7 +77,6 @@ async def commit_changes(
     given time. Raises what saving raises, with the job's name, and NeedsUpgrade and TooLarge.
     After any error except OutcomeUnknown, no job has changed.
     """
-    check_level(cluster.state, ApplyJobs(at=cluster.now(), batch=JobBatch()))
     require_within_limits(changes)
     build = build or (lambda at, batch: ApplyJobs(at=at, by=caller.name, batch=batch))
     for _ in range(_ATTEMPTS):

@@ -38,8 +38,6 @@ from croncord.service.plans.run_changes import RunForecast
 from croncord.service.plans.source_rules import SourcePlan, SourceRules, SyncOptions, find_plannable
 from croncord.service.script_checker import ScriptChecker, ScriptWarnings
 from croncord.service.state_client import StateClient
-from croncord.state.cluster.feature_level import check_level
-from croncord.state.plans.batch import ApplyJobs, JobBatch
 
 _ERRORS_SHOWN_MAX: Final = 20
 
@@ -97,9 +95,6 @@ class PlanService:
             )
         # Without a quorum, outdated jobs could look unchanged.
         await self._state_client.replica.barrier()
-        check_level(
-            self._state_client.state, ApplyJobs(at=self._state_client.now(), batch=JobBatch())
-        )
         planned = await self.prepare(caller, request.body, brief=request.brief)
         if planned.plan.errors:
             raise _refusal(planned.plan.errors)

@@ -4,12 +4,11 @@
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.source_model import (
@@ -38,11 +37,6 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
-
-_NO_UNDO: Final = (
-    "The deletion cannot be undone until the cluster's upgrade is finished. If the job's file "
-    "returns, it is a new job that is not paused."
-)
 
 
 class SyncOptions(NamedTuple):
@@ -198,7 +192,7 @@ class SourceRules:
         step.warnings = []
         if not self._identities.is_own(known):
             is_released = self._options.take_over or not known.is_defined
-            if not (is_released and self._state.has(Rule.JOB_IDENTITY)):
+            if not is_released:
                 raise self._managed_elsewhere(known)
             step.warnings.append(f"The job moves here from source {known.record.source}.")
         if known.deleted is not None:
@@ -224,9 +218,7 @@ class SourceRules:
     def _managed_elsewhere(self, known: KnownJob) -> Conflict:
         record = known.record
         take_over = f"an admin can run {self._sync_command('--take-over')}"
-        if not self._state.has(Rule.JOB_IDENTITY):
-            step = "To move it here, upgrade all nodes."
-        elif known.is_defined:
+        if known.is_defined:
             step = (
                 f"To move it here, remove it from source {record.source}. If that source cannot "
                 f"apply its commit, {take_over}."
@@ -317,8 +309,7 @@ class SourceRules:
             self._update(owned, None)
             if job is None:
                 return None
-            warnings = [] if self._state.has(Rule.JOB_IDENTITY) else [_NO_UNDO]
-            return Step(job.name, "delete", job, location=location, warnings=warnings)
+            return Step(job.name, "delete", job, location=location)
         if owned.record.is_orphaned:
             return None
         self._update(owned, replace(owned.record, is_orphaned=True))
@@ -345,13 +336,6 @@ class SourceRules:
         if is_empty:
             return "no job is left in the source's path"
         deleted = [step.old for step in removals if step.change == "delete" and step.old]
-        # Git can bring back the definition, but not these.
-        lost = (it for it in deleted if it.spec.paused or it.id in self._state.addresses)
-        if not self._state.has(Rule.JOB_IDENTITY) and (job := next(lost, None)):
-            return (
-                f"job {job.name!r} would lose its pause or webhooks permanently: the cluster keeps "
-                "deleted jobs only after its upgrade is finished"
-            )
         count = len(deleted)
         limit, noun = self._source.spec.prune_limit, "job" if count == 1 else "jobs"
         if count <= limit:

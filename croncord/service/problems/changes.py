@@ -4,7 +4,6 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.service.changed_keys import ChangedKeys
 from croncord.service.problems.kinds import JOB_STATE_KINDS
@@ -92,8 +91,6 @@ class ProblemChanges:
     @staticmethod
     def stamp(state: ClusterState, job: Job, now: datetime) -> object:
         """Return a value that changes whenever the job's problems may have changed."""
-        if not state.has(Rule.OPEN_FAILURES):
-            return object()  # no table has the failures yet, so nothing can be cached
         minute = _minute(now) if _depends_on_time(state, job) else None
         return state.level, minute, [table.of_job(state, job) for table in _TABLES]
 
@@ -124,9 +121,7 @@ class ProblemChanges:
 
 def _shared_stamp(state: ClusterState) -> object:
     """Return a stamp of the inputs whose changes count for all jobs."""
-    # Before failures have a table of their own, any change of the state may affect them.
-    basis = state.level if state.has(Rule.OPEN_FAILURES) else state.digest()
-    return basis, [table.whole(state) for table in _TABLES if table.by_job is None]
+    return state.level, [table.whole(state) for table in _TABLES if table.by_job is None]
 
 
 def _depends_on_time(state: ClusterState, job: Job) -> bool:

@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 from croncord.clock import to_milliseconds
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
@@ -145,10 +144,8 @@ class FailureIndex:
         return dict(found)
 
     def _find_changes(self, state: ClusterState) -> None:
-        # Before failures have a table of their own, any change of the state may affect them.
-        basis = state.level if state.has(Rule.OPEN_FAILURES) else state.digest()
-        if basis != self._basis:
-            self._basis = basis
+        if state.level != self._basis:
+            self._basis = state.level
             self._changed.update(self._by_job, failing_job_set(state))
         self._changed.update(self._changed_failures.since_last(state.failures.job_stamps))
         if state.definitions_stamp is not self._definitions:

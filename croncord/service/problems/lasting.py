@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck
 from croncord.domain.notifications.model import ClusterProblem, Notification
 from croncord.operations.check_table import LASTING_BY_KIND, Lasting
@@ -64,8 +63,6 @@ class LastingChecks:
 
     async def changes(self) -> list[Change]:
         """Run the checks, and return what differs from the stored problems."""
-        if not self._services.replica.state.has(Rule.LASTING_CHECKS):  # 0.6.0 lacks these kinds
-            return []
         consistency, without_node = await self._compare_members(), await self._scan_jobs()
         state, now = self._services.replica.state, self._clock.now()
         without_node = {key: it for key, it in without_node.items() if key in state.jobs}

@@ -5,7 +5,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.service.problems.changes import ProblemChanges
@@ -34,8 +33,6 @@ class ProblemList:
     @staticmethod
     def may_have(state: ClusterState, job_id: str) -> bool:
         """Return False only for a job that `job_ids` would leave out."""
-        if not state.has(Rule.OPEN_FAILURES):
-            return True
         tables = state.failures.counts, state.watches.stamps, state.paused_jobs
         return any(job_id in it for it in tables)
 

@@ -11,7 +11,6 @@ from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import (
@@ -111,9 +110,7 @@ class NotificationStatus:
         if gets_changes(state, channel):
             return True
         is_lacking = f"{channel}/{problem.key}" not in ALERTED.of(state)
-        return (
-            state.has(Rule.DERIVED_ALERTS) and is_lacking and has_alert_of_its_own(state, problem)
-        )
+        return is_lacking and has_alert_of_its_own(state, problem)
 
     def _reasons(
         self, problem: Problem, statuses: Mapping[str, _Status], names: "_Names", silence: str

@@ -6,12 +6,10 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import ANY, OpenFailure, describe_failures
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState, JobKind
 from croncord.domain.notifications.routing import (
-    deadline_in_alert,
     is_below_threshold,
     kinds_of,
     late_since,
@@ -77,7 +75,7 @@ def why_silent(state: ClusterState, job: Job, failure: OpenFailure) -> str:
     row = status(failure.run)
     if row.broke != "no" and _is_held_back(state, job, failure):
         limit = job.spec.notify.after_failures
-        if failure.count >= limit and state.has(Rule.FAILURES_OF_SAME_WORK):
+        if failure.count >= limit:
             return "its next failure will alert"
         return f"{failure.count} of the {limit} failures that it takes to alert"
     # Such a step is a failure only if its upstream run has succeeded after all.
@@ -91,9 +89,7 @@ def _is_held_back(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
     # An upgrade or a skipped run can complete the count without an event. Chats then wait for the
     # next failure too, so that they agree with pagers.
     alerts, wanted = state.watches.get(job.id, _NOTHING).trouble, kinds_of(job, state.notify_rule)
-    is_counted = state.has(Rule.FAILURES_OF_SAME_WORK) and any(
-        it in wanted for it in alerts.values()
-    )
+    is_counted = any(it in wanted for it in alerts.values())
     return is_below_threshold(job, failure.work, failure.count if is_counted else 1)
 
 
@@ -133,11 +129,7 @@ def late(state: ClusterState, job: Job, now: datetime) -> Problem | None:
 
 def deadline(state: ClusterState, job: Job, _now: datetime) -> Problem | None:
     alert_state = state.watches.get(job.id, _NOTHING)
-    missed = (
-        alert_state.missed_deadline
-        if state.has(Rule.PROBLEM_REPORTS)
-        else deadline_in_alert(alert_state)
-    )
+    missed = alert_state.missed_deadline
     if not job.spec.must_end_by or not (missed or alert_state.deadlines):
         return None
     is_missed = bool(missed) or any(alert_state.deadlines.values())

@@ -11,7 +11,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import problems as ops
@@ -112,7 +111,7 @@ class ProblemService:
             return view
         now = self._state_client.now()
         failures = still_failing(state, job, now)
-        kept = [it for it in failures if not is_given_up(state, it)]
+        kept = [it for it in failures if not is_given_up(it)]
         return replace(
             view,
             is_given_up=bool(failures) and not kept,
@@ -153,7 +152,6 @@ class ProblemService:
             name=it.name,
             until=iso_or_none(kept.until if kept else until),
             any_error=kept.any_error if kept else body.any_error,
-            awaits_upgrade=any(result.awaits_upgrade for result in report.results),
             failures=len(report.results),
             given_up=ops.given_up_work(report.results),
         )
@@ -272,8 +270,6 @@ def occurrence_of(*problems: Problem) -> str:
 
 
 def may_acknowledge(state: ClusterState, caller: Caller, problem: Problem) -> bool:
-    if not state.has(Rule.JOB_RESULTS if problem.kind == "failure" else Rule.PROBLEM_REPORTS):
-        return False
     if problem.job_id:
         return caller.may_job("run", tags_of(state, problem.job_id))
     return caller.may("operator")

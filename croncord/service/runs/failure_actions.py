@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, NotFound, OutcomeUnknown
@@ -61,11 +60,11 @@ class FailureActions:
                 return note != known.note
             if (known.until, known.any_error) != (until, any_error) or note not in ("", known.note):
                 return True
-            if known.only_silences or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+            if known.only_silences:
                 return False
             # The job was paused or edited since, or work that nothing repeats has failed again.
             has_changed = known.is_routine != is_routine(state, entry, now)
-            return has_changed or (entry.has_recurred and is_given_up(state, entry))
+            return has_changed or (entry.has_recurred and is_given_up(entry))
 
         action = partial(self._acknowledge, undo=False, note=note, until=until, any_error=any_error)
         # A new end time changes all of them again, so a repeated request would never get further.
@@ -170,8 +169,7 @@ class FailureActions:
         stored = state.failures.of_run(failure.run.id)
         return _result(
             failure,
-            is_given_up=stored is not None and is_given_up(state, stored),
-            awaits_upgrade=not (undo or state.has(Rule.ACKNOWLEDGED_WORK_STAYS)),
+            is_given_up=stored is not None and is_given_up(stored),
         )
 
     async def _rerun_once(
@@ -201,7 +199,7 @@ class FailureActions:
             if state.open_runs[active].is_waiting:
                 error += f" It waits for a job or file; see `croncord run show {active}`."
             return _result(failure, rerun=active, error=error)
-        if not is_still_open(state, failure.job, failure.run.id):
+        if not is_still_open(state, failure.run.id):
             return _result(failure, error="the job has run again in the meantime.")
         if obstacle := self._failures.cannot_rerun(failure.entry, is_by_id=is_by_id):
             return _result(failure, error=obstacle)

@@ -143,7 +143,7 @@ class FailureService:
             note=acknowledgment.note if acknowledgment else "",
             acknowledged_until=iso_or_none(acknowledgment.until if acknowledgment else None),
             any_error=acknowledgment is not None and acknowledgment.any_error,
-            is_given_up=is_given_up(state, entry),
+            is_given_up=is_given_up(entry),
             cannot_rerun=self.cannot_rerun(entry),
         )
 

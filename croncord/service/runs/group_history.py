@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import has_changed_node, member_result, tally_of
 from croncord.domain.runs.record import FanOutData, Run
 from croncord.domain.runs.status import counted_runs, status
@@ -37,7 +36,7 @@ class GroupHistory:
             return None
         return known
 
-    def to_resume(self, state: ClusterState, run: Run) -> tuple[Run, GroupRepetition]:
+    def to_resume(self, run: Run) -> tuple[Run, GroupRepetition]:
         """Select all members whose work is not done. Raises Conflict."""
         current, undone = self._current(run), self._undone
         if not undone:
@@ -46,14 +45,10 @@ class GroupHistory:
                 hint="Start a new run of the job instead.",
             )
         first = next((it for it in undone if it.id == run.id), undone[0])
-        if state.has(Rule.OUTDATED_STEPS):
-            first = replace(first, fire_dependents=self._rows[0].fire_dependents)
-        elif tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
-            first = replace(first, fire_dependents=False)
+        first = replace(first, fire_dependents=self._rows[0].fire_dependents)
         repetition = _repetition(current, first, undone)
-        if state.has(Rule.ROLLOUT_EVIDENCE):
-            changed = {it.target for it in self._rows if has_changed_node(it)}
-            repetition = replace(repetition, changed_nodes=tuple(sorted(changed)))
+        changed = {it.target for it in self._rows if has_changed_node(it)}
+        repetition = replace(repetition, changed_nodes=tuple(sorted(changed)))
         return first, repetition
 
     def to_rerun(self, run: Run) -> tuple[Run, GroupRepetition]:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.model import Job, JobSpec, Parameter
@@ -87,7 +86,7 @@ class RepeatedRuns:
 
     async def digest(self, key: str, request: RunRequest, given: InputFiles | None) -> str:
         """Return the digest to store with a new key; empty below feature level 4."""
-        if not key or not self._state_client.state.has(Rule.REQUEST_DIGESTS):
+        if not key:
             return ""
         digests = request.digests(self._vault, key, await self._given_files.checksums(given))
         return next(iter(digests), "")

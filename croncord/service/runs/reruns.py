@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
@@ -97,7 +96,7 @@ class RerunService:
         if run.group:
             history = self._history(run)
             if (known := history.repetition(run)) is None:
-                run, group = history.to_resume(state, run)
+                run, group = history.to_resume(run)
         elif run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
@@ -165,7 +164,7 @@ class RerunService:
         if lacks_node and not _may_run_elsewhere(state, run):
             raise _node_is_gone(state, run)
         is_past = not run.is_open and run.nominal_time <= now and not lacks_node
-        supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
+        supersedes = bool(run.upstream) or is_past
         key = f"manual:{secrets.token_hex(8)}"
         new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
@@ -196,7 +195,7 @@ class RerunService:
         run = run_record(self._state_client.state, self._run_history, run_id)
         records = workflow_records(self._state_client, self._run_history, run)
         run = records.last_try(run)
-        if run.id in records.outdated and self._state_client.state.has(Rule.STEP_INHERITANCE):
+        if run.id in records.outdated:
             raise _superseded(records.runs)
         # Retries from below feature level 4 are linked only by their IDs.
         while retry := self._run_history.get(_retry_id(run)):
@@ -236,7 +235,7 @@ class RerunService:
                 "cannot repeat this step: it was skipped because an upstream job had nothing to do",
                 hint="Rerun the upstream job, or start this job with `croncord job run`.",
             )
-        return with_business_date(state, run) if state.has(Rule.BUSINESS_DATES) else run, job
+        return with_business_date(state, run), job
 
     @asynccontextmanager
     async def _inputs(
@@ -275,22 +274,21 @@ class RerunService:
         fruitless: set[str] = set()
         if job := state.jobs.get(run.job_id):
             run, group = _on_current_target(state, job, run, group)
-        if state.has(Rule.STEP_INHERITANCE):
-            rows = workflow_runs(state, self._run_history, run.flow_id)
-            new_files = _new_files(run, group, rows)
-            generation = 1 + max(it.inherited.generation for it in (run, *rows))
-            inherited = _inherited(state, run, values, generation)
-            inherited = _with_files(inherited, given, has_uploads=has_uploads)
-            if job is not None:
-                require_inheritable(state, caller, job, _new_inputs(run.inherited, inherited))
-            is_known = repetition_key(run.job_id, rerun_id or run.id) in state.keys
-            if not is_known and run.id in outdated_runs(rows):
-                raise _superseded(rows)
-            fruitless = fruitless_reruns(run, rows)
-            rows = [it for it in rows if it.id not in fruitless]
-            listed, members = upstream_item_list(state, run, rows), upstream_members(run, rows)
-            if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
-                ends = _ends(state, rows)
+        rows = workflow_runs(state, self._run_history, run.flow_id)
+        new_files = _new_files(run, group, rows)
+        generation = 1 + max(it.inherited.generation for it in (run, *rows))
+        inherited = _inherited(state, run, values, generation)
+        inherited = _with_files(inherited, given, has_uploads=has_uploads)
+        if job is not None:
+            require_inheritable(state, caller, job, _new_inputs(run.inherited, inherited))
+        is_known = repetition_key(run.job_id, rerun_id or run.id) in state.keys
+        if not is_known and run.id in outdated_runs(rows):
+            raise _superseded(rows)
+        fruitless = fruitless_reruns(run, rows)
+        rows = [it for it in rows if it.id not in fruitless]
+        listed, members = upstream_item_list(state, run, rows), upstream_members(run, rows)
+        if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
+            ends = _ends(state, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
                 at=at,

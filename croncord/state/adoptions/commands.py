@@ -2,11 +2,10 @@
 """Changes an adoption's record and its job's schedule in one step."""
 
 from collections.abc import Sequence
-from typing import Annotated, Literal, Never
+from typing import Literal, Never
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import HANDOVER
 from croncord.domain.runs.record import Run
@@ -40,11 +39,10 @@ class AdoptionChange(Part, frozen=True, kw_only=True):
 class StartAdoptions(Command[None], frozen=True, kw_only=True, tag="StartAdoptions"):
     """Save the jobs of some entries, and record the intent to adopt them."""
 
-    needs_level = 5
     is_slow = True
 
     batch: JobBatch = JobBatch()
-    action: Annotated[Literal["adopt", "update"], since(6)] = "adopt"
+    action: Literal["adopt", "update"] = "adopt"
     changes: tuple[AdoptionChange, ...]
 
     def apply(self, state: ClusterState) -> Outcome[None]:
@@ -71,10 +69,8 @@ class StartAdoptions(Command[None], frozen=True, kw_only=True, tag="StartAdoptio
 class ChangeAdoptions(Command[None], frozen=True, kw_only=True, tag="ChangeAdoptions"):
     """Request a release, or record what a node has done or found. All changes apply, or none."""
 
-    needs_level = 5
-
     changes: tuple[AdoptionChange, ...]
-    action: Annotated[Literal["release", "keep", "pause"], since(6)] = "release"
+    action: Literal["release", "keep", "pause"] = "release"
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         return _check_steps(state, self.changes) or _apply_changes(state, self, self.changes)

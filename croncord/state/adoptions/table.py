@@ -1,11 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The record of each adopted entry. `croncord/features/discovery/DESIGN.md` explains its phases."""
 
-from typing import Annotated, Literal, Never
+from typing import Literal, Never
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Job, Value
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 
@@ -45,7 +44,7 @@ class AdoptedEntry(Value, frozen=True, kw_only=True):
     program_digest: str = ""
     relatives: int = 0
     """Only release 0.5.0 uses this and `program_digest`."""
-    baseline: Annotated[Baseline | None, since(6)] = None
+    baseline: Baseline | None = None
 
 
 class Adoption(Value, frozen=True, kw_only=True):
@@ -78,9 +77,9 @@ class Adoption(Value, frozen=True, kw_only=True):
     handed_over_at: Instant | None = None
     """The scheduled times after this belong to the current owner."""
     has_conflict: bool = False
-    is_changed: Annotated[bool, since(6)] = False
+    is_changed: bool = False
     """The conflict is that the entry has changed, not that the host runs it again."""
-    missing: Annotated[Missing, since(7)] = ""
+    missing: Missing = ""
     """With `is_changed`: whether the entry is gone without a successor, or all of its node's are."""
     problem: str = ""
     """Why the last request waits or has failed."""

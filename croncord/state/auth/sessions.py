@@ -4,7 +4,6 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Link, User
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Name
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -26,8 +25,7 @@ class EndSession(Command[None], frozen=True, kw_only=True, tag="EndSession"):
         them look expired.
         """
         expired = [key for key, until in state.ended_sessions.items() if until <= self.at]
-        kept = ENDED_KEPT if state.has(Rule.KEEP_ENDED_SESSIONS) else 0
-        for key in expired[: max(0, len(state.ended_sessions) - kept)]:
+        for key in expired[: max(0, len(state.ended_sessions) - ENDED_KEPT)]:
             del state.ended_sessions[key]
         state.ended_sessions[self.session] = self.until
         return Outcome(None)
@@ -56,8 +54,6 @@ class EndSessions(Command[User], frozen=True, kw_only=True, tag="EndSessions"):
 
 class EndAllSessions(Command[None], frozen=True, kw_only=True, tag="EndAllSessions"):
     """Invalidate all sessions and one-time links in the cluster."""
-
-    needs_level = 2
 
     session_key: bytes
     """The new cookie signing key."""
@@ -98,11 +94,7 @@ class UseLink(Command[Link], frozen=True, kw_only=True, tag="UseLink"):
     def apply(self, state: ClusterState) -> Outcome[Link]:
         link = state.links.pop(self.sha256, None)
         if link is None or link.expires_at <= self.at:
-            return refuse(
-                "not_found",
-                "the sign-in link has expired or was already used",
-                before="the link was used already or has expired",
-            )
+            return refuse("not_found", "the sign-in link has expired or was already used")
         return Outcome(link)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

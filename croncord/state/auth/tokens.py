@@ -4,7 +4,6 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Token
-from croncord.domain.feature_level import Rule
 from croncord.state.audit import permissions_text
 from croncord.state.auth.accounts import owners_of
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
@@ -20,7 +19,7 @@ class PutToken(Command[Token], frozen=True, kw_only=True, tag="PutToken"):
 
     def apply(self, state: ClusterState) -> Outcome[Token]:
         token = self.token
-        if state.has(Rule.TOKEN_OWNERS) and token.created_by:
+        if token.created_by:
             token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
         state.tokens[token.id] = token
         return Outcome(token)
@@ -38,9 +37,7 @@ class RevokeToken(Command[Token], frozen=True, kw_only=True, tag="RevokeToken"):
         token = state.tokens.pop(self.token_id, None)
         if token is None:
             return refuse("not_found", "no such token")
-        if state.has(Rule.TOKEN_CLEANUP) and all(
-            other.name != token.name for other in state.tokens.values()
-        ):
+        if all(other.name != token.name for other in state.tokens.values()):
             # A future token with this name must not inherit them.
             state.views.pop(f"token:{token.name}", None)
         drop_join_tokens_of(state, f"token:{token.name}")
@@ -63,9 +60,8 @@ class RotateToken(Command[Token], frozen=True, kw_only=True, tag="RotateToken"):
         token = state.tokens.get(self.token_id)
         if token is None:
             return refuse("not_found", "no such token")
-        if state.has(Rule.TOKEN_OWNERS):
-            owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, self.by)}
-            token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
+        owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, self.by)}
+        token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
         token = msgspec.structs.replace(
             token, sha256=self.sha256, prefix=self.prefix, rotated_at=self.at
         )
@@ -80,8 +76,6 @@ class RotateToken(Command[Token], frozen=True, kw_only=True, tag="RotateToken"):
 
 class RecordTokenUse(Command[None], frozen=True, kw_only=True, tag="RecordTokenUse"):
     """Record that an API token was used on a day (UTC, as YYYY-MM-DD)."""
-
-    needs_level = 4
 
     token_id: str
     day: str

@@ -4,7 +4,6 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Account, Grants, Role, User
-from croncord.domain.feature_level import reworded
 from croncord.domain.model import Name
 from croncord.state.audit import permissions_text
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
@@ -22,16 +21,9 @@ class PutUser(Command[User], frozen=True, kw_only=True, tag="PutUser"):
 
     def apply(self, state: ClusterState) -> Outcome[User]:
         if self.expect_new and self.user.name in state.users:
-            return refuse(
-                "conflict",
-                f"user {self.user.name!r} already exists",
-                "name",
-                before=f"a user named {self.user.name!r} exists already",
-            )
+            return refuse("conflict", f"user {self.user.name!r} already exists", "name")
         if self.must_exist and self.user.name not in state.users:
-            return refuse(
-                "not_found", "the user no longer exists", before="the user was removed meanwhile"
-            )
+            return refuse("not_found", "the user no longer exists")
         return _put_user(state, self.user)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -61,10 +53,7 @@ class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
         if user is None:
             if self.name in state.users:
                 return refuse(
-                    "conflict",
-                    f"the user name {self.name!r} belongs to another account",
-                    "name",
-                    before=f"the name {self.name!r} is somebody else's here",
+                    "conflict", f"the user name {self.name!r} belongs to another account", "name"
                 )
             user = User(
                 name=self.name,
@@ -80,7 +69,7 @@ class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
         name, permissions = (
             (user.name, permissions_text(user)) if isinstance(user, User) else (self.name, "")
         )
-        label = reworded(state.level, "identity provider", before="vouched for by")
+        label = "identity provider"
         parts = filter(None, (f"{label} {self.account.issuer}", permissions))
         return AuditText("user.admit", f"user:{name}", "; ".join(parts))
 
@@ -98,15 +87,10 @@ class ChangePassword(Command[User], frozen=True, kw_only=True, tag="ChangePasswo
         """Replace the password, unless it has changed since it was verified."""
         user = state.users.get(self.name)
         if user is None:
-            return refuse(
-                "not_found", "the user no longer exists", before="the user was removed meanwhile"
-            )
+            return refuse("not_found", "the user no longer exists")
         if user.password != self.known:
             return refuse(
-                "conflict",
-                "the password was changed by another request",
-                "current_password",
-                before="the password was changed meanwhile",
+                "conflict", "the password was changed by another request", "current_password"
             )
         changed = msgspec.structs.replace(user, password=self.password)
         state.users[self.name] = changed

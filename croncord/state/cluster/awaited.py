@@ -6,7 +6,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.node_model import RemovedNode
 from croncord.state.command import Command
 from croncord.state.notifications.cluster_problems import CHECKED_SINCE
@@ -27,7 +26,7 @@ def awaited_nodes(state: ClusterState) -> dict[str, RemovedNode]:
 
 def awaited_node(state: ClusterState, name: str) -> RemovedNode | None:
     record = state.removed.last_named(name)
-    if record is None or not state.has(Rule.AWAITED_NODES):
+    if record is None:
         return None
     return record if _is_awaited(state, record) else None
 
@@ -37,7 +36,7 @@ def is_returning(state: ClusterState, name: str) -> bool:
     node = state.nodes.get(name)
     if node is None:
         return awaited_node(state, name) is not None
-    return node.joining and state.has(Rule.AWAITED_NODES)
+    return node.joining
 
 
 def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:

@@ -6,12 +6,11 @@ in the future than the allowed clock skew came from a wrong clock.
 """
 
 from datetime import datetime
-from typing import Annotated, ClassVar, Final
+from typing import Final
 
 import msgspec
 
 from croncord.domain.delegation import REPORT_WITHIN
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, script_sha256
 from croncord.domain.notifications.lateness import rewound, timer_of, timer_start
 from croncord.domain.notifications.model import Notification
@@ -69,7 +68,7 @@ class NextTick(Part, frozen=True, kw_only=True):
     next_due: Instant | None
     done: tuple[Instant, ...] = ()
     """Future scheduled times that already ran shortly before the clock was set back."""
-    calendar_revision: Annotated[int, since(4)] = 0
+    calendar_revision: int = 0
     """Of the business calendars from which `next_due` was computed."""
 
 
@@ -77,8 +76,6 @@ class RescheduleJobs(
     LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RescheduleJobs"
 ):
     """Revert scheduling decisions for future times after the clock was set back."""
-
-    needs_level: ClassVar[int] = 2
 
     noticed_at: Instant
     """Identical in all commands for one clock correction."""
@@ -113,7 +110,7 @@ def _rewind_alert_timers(state: ClusterState, at: datetime) -> None:
             recorded_until=alert_state.recorded_until and min(alert_state.recorded_until, at),
         )
         start = timer_start(alert_state)
-        if start and start > at and state.has(Rule.RESUMED_TIMERS):
+        if start and start > at:
             # The timer continues from `true_start` if the clock returns. After two steps back in
             # a row, as from 12:00 to 11:00 to 10:00, that is still its start before the first.
             before, after = alert_state.set_back or (start, start)
@@ -152,7 +149,7 @@ def _reschedule(
     """Let the job's times after now recur, and end the unstarted runs that it has for them."""
     at = command.at
     until = job.decided_until or at
-    has_missed = state.has(Rule.RECURRING_MISSES) and any(
+    has_missed = any(
         it.state is RunState.MISSED and it.nominal_time > at for it in state.recent.get(job.id, ())
     )
     if job.set_back is not None:  # the times of an earlier step back may still have to recur
@@ -180,10 +177,10 @@ def _reschedule(
     rows = skip_pending(state, future_runs, Reason.CLOCK_SET_BACK, command)
     rows += set_aside(state, state.in_order(it for it in future_runs if it.is_unreported), command)
     state.drop_recent_after(job.id, at)
-    return [*rows, *end_run(state, _set_back_record(state, job, command), command)]
+    return [*rows, *end_run(state, _set_back_record(job, command), command)]
 
 
-def _set_back_record(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
+def _set_back_record(job: Job, command: RescheduleJobs) -> Run:
     """Return the run record that shows the clock change in the job's history."""
     assert job.set_back is not None, "it was set back just now"
     until = f"{job.set_back.until:%Y-%m-%d %H:%M:%S} UTC"
@@ -204,11 +201,7 @@ def _set_back_record(state: ClusterState, job: Job, command: RescheduleJobs) -> 
         finished_at=command.at,
         ended_by=command.by,
         ended_term=command.term,
-        detail=reworded(
-            state.level,
-            f"before the clock was set back, runs had already been scheduled up to {until}",
-            before=f"ticks up to {until} had been decided",
-        ),
+        detail=f"before the clock was set back, runs had already been scheduled up to {until}",
     )
 
 

@@ -2,11 +2,10 @@
 """Join tokens and the admission of nodes."""
 
 from collections.abc import Iterable
-from typing import Annotated, Never
+from typing import Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Name
 from croncord.domain.node_model import JoinToken, JoinUse, Node, NodeRole
 from croncord.domain.workers import WorkerIdentity, WorkerKey, name_matches
@@ -36,11 +35,9 @@ class PutJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="PutJoinTo
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         token, until = self.token, iso_utc(self.token.expires_at)
-        detail = reworded(
-            state.level,
+        detail = (
             f"allowed uses {'unlimited' if token.is_reusable else token.uses_left}; role {token.role}; "
-            f"expires {until}",
-            before=f"{token.uses_left} times, as {token.role}, until {until}",
+            f"expires {until}"
         )
         terms = {
             "name": token.name,
@@ -55,8 +52,6 @@ class PutJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="PutJoinTo
 class RevokeJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="RevokeJoinToken"):
     """Delete a join token. The nodes that it admitted stay."""
 
-    needs_level = 4
-
     token_id: str
 
     def apply(self, state: ClusterState) -> Outcome[JoinToken]:
@@ -69,9 +64,8 @@ class RevokeJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="Revoke
 
 def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
     """Delete the join tokens of a user or API token that is no longer an admin."""
-    if state.has(Rule.JOIN_TOKEN_REVOCATION):
-        for token in [it for it in state.join_tokens.values() if it.created_by == creator]:
-            del state.join_tokens[token.id]
+    for token in [it for it in state.join_tokens.values() if it.created_by == creator]:
+        del state.join_tokens[token.id]
 
 
 class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
@@ -83,10 +77,10 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
     name: Name
     http: str
     raft: str
-    role: Annotated[NodeRole, since(2, "worker")] = "auto"
+    role: NodeRole = "auto"
     token_id: str = ""
     request_sha256: str
-    key: Annotated[WorkerKey | None, since(4)] = None
+    key: WorkerKey | None = None
     """The first key of a worker."""
 
     def apply(self, state: ClusterState) -> Outcome[NodeRole]:
@@ -95,11 +89,7 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
         if self.token_id:
             token = state.join_tokens.get(self.token_id)
             if token is None or token.expires_at <= self.at:
-                return refuse(
-                    "forbidden",
-                    "the join token is invalid or has expired",
-                    before="the join token has expired or is not known",
-                )
+                return refuse("forbidden", "the join token is invalid or has expired")
             role = self.role if token.role == "auto" else token.role
             is_repeated = any(use.request_sha256 == self.request_sha256 for use in token.uses)
             if is_repeated:
@@ -107,16 +97,13 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
             if refusal := _refuse_if_used_up(token):
                 return refusal
         old = state.nodes.get(self.name)
-        if state.has(Rule.ADMISSION_TERMS) and (
-            refusal := _refuse_admission(state, self, token, old)
-        ):
+        if refusal := _refuse_admission(state, self, token, old):
             return refusal
         if old is not None and old.up and not old.joining:
             return refuse(
                 "conflict",
                 f"a node named {self.name!r} is already in the cluster and is running",
                 "name",
-                before=f"a node named {self.name!r} is a member and answers",
             )
         if token is not None:
             self._use_token(state, token)
@@ -147,8 +134,7 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
             joined_at=self.at,
             changed_at=self.at,
         )
-        if state.has(Rule.ADMISSION_TERMS):
-            node = _with_terms(node, token, old)
+        node = _with_terms(node, token, old)
         state.nodes[node.name] = node
         _put_identity(state, self)
         unassign_refused(state, state.runs_of_node(node.name))
@@ -224,8 +210,4 @@ def _refuse_if_used_up(token: JoinToken) -> Outcome[Never] | None:
         return None
     last = token.uses[-1] if token.uses else None
     by = f" by {last.name}" if last else ""
-    return refuse(
-        "forbidden",
-        f"the join token was already used{by}",
-        before=f"the join token was used already{by}",
-    )
+    return refuse("forbidden", f"the join token was already used{by}")

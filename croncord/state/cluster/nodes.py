@@ -2,12 +2,11 @@
 """Nodes: registration, liveness, draining and removal."""
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Literal, Never
+from typing import Literal, Never
 
 import msgspec
 
 from croncord.domain.capabilities import required_capabilities
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Instant, Job, Name
 from croncord.domain.node_model import LogLevel, Node
@@ -73,10 +72,9 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
                 log_level=old.log_level,
                 log_level_until=old.log_level_until,
             )
-            if state.has(Rule.ADMISSION_TERMS):
-                if refusal := _refuse_other_disk(state, old, node):
-                    return refusal
-                node = as_admitted(old, node)
+            if refusal := _refuse_other_disk(state, old, node):
+                return refusal
+            node = as_admitted(old, node)
             replaces_disk = bool(old.disk) and old.disk != node.disk
             if replaces_disk:
                 ban_disk(state, old, self)
@@ -84,7 +82,7 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
                 state.workers.pop(node.name, None)
         state.nodes[node.name] = node
         unassign_refused(state, state.runs_of_node(node.name))
-        if _may_have_left_targets(state, old, node):
+        if _may_have_left_targets(old, node):
             close_for_former_nodes(state, state.failures.of_node(node.name))
         rows: list[Run] = []
         if old is None or old.joining:
@@ -127,14 +125,14 @@ def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]
     return _run_once(state, node, command, "join", wanted)
 
 
-def _may_have_left_targets(state: ClusterState, old: Node | None, node: Node) -> bool:
-    if (old is None or old.joining) and state.has(Rule.AWAITED_NODES):
+def _may_have_left_targets(old: Node | None, node: Node) -> bool:
+    if old is None or old.joining:
         return True  # it may have had other labels before a restore
-    return old is not None and old.labels != node.labels
+    return old.labels != node.labels
 
 
 def _has_rebooted(old: Node, node: Node) -> bool:
-    if not old.boot or not node.boot:  # not reported below feature level 2
+    if not old.boot or not node.boot:
         return False
     return node.boot != old.boot
 
@@ -149,7 +147,7 @@ def _run_once(
 ) -> list[Run]:
     rows: list[Run] = []
     for job in sorted(jobs, key=lambda job: job.id):
-        if not matches(job.spec.target, node, exactly=not state.has(Rule.TRIMMED_LABELS)):
+        if not matches(job.spec.target, node):
             continue
         if not accepts(node, job.trusted_tags, required_capabilities(job.spec, state.secrets)):
             continue
@@ -199,8 +197,7 @@ class DrainNode(Command[Node], frozen=True, kw_only=True, tag="DrainNode"):
         if node is None:
             return refuse("not_found", f"no node named {self.name!r}")
         # A node that is down keeps the time at which it went down.
-        is_kept = not node.up and state.has(Rule.NODE_OUTAGES)
-        changed_at = node.changed_at if is_kept else self.at
+        changed_at = self.at if node.up else node.changed_at
         node = msgspec.structs.replace(node, draining=self.draining, changed_at=changed_at)
         state.nodes[node.name] = node
         return Outcome(node)
@@ -233,9 +230,7 @@ class SetLogLevel(Command[Node], frozen=True, kw_only=True, tag="SetLogLevel"):
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         until = f" until {iso_utc(self.until)}" if self.until else ""
-        reset = reworded(
-            state.level, "reset to the configured log level", before="as in its settings"
-        )
+        reset = "reset to the configured log level"
         level = f"{self.level}{until}" if self.level else reset
         return AuditText("node.log_level", f"node:{self.name}", level)
 
@@ -253,9 +248,9 @@ class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNod
     force: bool = False
     """Remove it despite active runs. They are marked lost or restarted elsewhere, per their
     jobs."""
-    deregisters: Annotated[bool, since(4)] = False
+    deregisters: bool = False
     """Whether an ephemeral worker leaves by itself, because it shuts down or has been down too long."""
-    revokes_token: Annotated[bool, since(4)] = False
+    revokes_token: bool = False
     """Also delete the join token that admitted the node, so that it has no time to join again."""
 
     def apply(self, state: ClusterState) -> Outcome[Node | None]:
@@ -274,10 +269,8 @@ class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNod
             return refuse(
                 "conflict",
                 f"node {node.name} has active runs; drain it and wait for them to finish, or use --force",
-                before="the node has runs in hand; drain it and wait for them, or force it",
             )
-        if state.has(Rule.AWAITED_NODES):  # the host that it has replaced may still be running
-            stop_awaiting(state, node.name, self)
+        stop_awaiting(state, node.name, self)  # the host that it has replaced may still be running
         del state.nodes[self.name]
         # The record comes first: a node that it marks as awaited keeps its failures.
         ban_disk(state, node, self, has_deregistered=self.deregisters)
@@ -300,8 +293,8 @@ class RemoveNode(Command[Node | None], frozen=True, kw_only=True, tag="RemoveNod
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         details = []
         if self.force and not self.deregisters:
-            details.append(reworded(state.level, "forced", before="with runs in hand"))
-        if outcome.refusal is None and state.has(Rule.AUDIT_DETAILS):
+            details.append("forced")
+        if outcome.refusal is None:
             details += _removal_details(state, self)
         action = "node.deregister" if self.deregisters else "node.remove"
         return AuditText(action, f"node:{self.name}", "; ".join(details))
@@ -318,7 +311,7 @@ def ban_disk(
     entry = node.disk or min(record.revocations, default="")
     if not entry:
         return
-    if has_deregistered and state.has(Rule.LASTING_CHECKS):
+    if has_deregistered:
         record = msgspec.structs.replace(record, labels=node.labels)
     state.removed[entry] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
     while len(state.removed) > REMOVED_KEPT:

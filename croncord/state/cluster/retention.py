@@ -5,7 +5,6 @@ from typing import Final
 
 from msgspec.structs import asdict
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Retention
 from croncord.domain.retention import RetentionLimits
 from croncord.state.command import AuditText, Command
@@ -27,15 +26,13 @@ def retention_limits(state: ClusterState, job_id: str = "") -> RetentionLimits:
     with no exemptions.
     """
     job = state.job_or_deleted(job_id)
-    exempts = job is not None and state.has(Rule.RETENTION_EXEMPTIONS)
+    exempts = job is not None
     built_in = RetentionLimits(has_age_exemptions=exempts, exempts_open_failures=exempts)
     return built_in.of(default_retention(state)).of(job.spec.retention if job else None)
 
 
 class SetDefaultRetention(Command[None], frozen=True, kw_only=True, tag="SetDefaultRetention"):
     """Replace the limits for the jobs that do not set their own."""
-
-    needs_level = 6
 
     retention: Retention
 

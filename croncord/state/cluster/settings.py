@@ -2,9 +2,7 @@
 """Cluster settings: identity, pause and label limits."""
 
 from collections.abc import Iterable
-from typing import Annotated
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
@@ -39,9 +37,9 @@ class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster")
     """Pause or resume the cluster. A pause holds pending runs and skips new scheduled ones."""
 
     paused: bool
-    until: Annotated[Instant | None, since(6)] = None
+    until: Instant | None = None
     """Replaces the end time of an existing pause, also with None."""
-    note: Annotated[str, since(6)] = ""
+    note: str = ""
 
     def apply(self, state: ClusterState) -> Outcome[bool]:
         state.paused = self.paused
@@ -55,8 +53,7 @@ class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster")
             for run in state.open_runs.values()
             if gates_of(run).cluster_pause in ("stops", "holds")
         ]
-        if state.has(Rule.PAUSES_HOLD):
-            runs = follow_pauses(state, runs, self.at)
+        runs = follow_pauses(state, runs, self.at)
         rows = skip_pending(state, runs, Reason.CLUSTER_PAUSED, self) if self.paused else []
         return Outcome(self.paused, rows=tuple(rows))
 

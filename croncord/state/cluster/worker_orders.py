@@ -303,8 +303,8 @@ def _definition(state: ClusterState, node: Node, run: Run) -> Job | None:
 
 def state_of(orders: Orders, before: ClusterState) -> ClusterState:
     """Build a worker's state from its orders. It takes over what was sent for `before`."""
-    state = ClusterState()
-    state.cluster_id, state.level = orders.cluster_id, orders.level
+    state = ClusterState(level=orders.level)
+    state.cluster_id = orders.cluster_id
     state.nodes[orders.node.name] = orders.node
     needed = {run.job_id for run in (*orders.runs, *orders.lost)}
     for job_id in needed & before.versions.keys():

@@ -7,7 +7,6 @@ from typing import Final, Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Label, Name, join_names
 from croncord.domain.node_model import Node, RemovedNode
 from croncord.domain.runs.lifecycle import RunState
@@ -46,8 +45,7 @@ def identity_of(state: ClusterState, name: str) -> WorkerIdentity:
 def removal_record(state: ClusterState, node: Node, at: datetime, by: str) -> RemovedNode:
     """Return what the cluster remembers about a node after its removal."""
     record = RemovedNode(name=node.name, at=at, by=by, join_token=node.join_token)
-    if state.has(Rule.REPLACEMENTS):
-        record = with_inheritance(state, record, node)
+    record = with_inheritance(state, record, node)
     if node.role != "worker":
         return record
     identity = identity_of(state, node.name)
@@ -68,8 +66,6 @@ def note_exposed_secret(state: ClusterState, key_id: str) -> None:
 
 class IssueWorkerKey(Command[WorkerKey], frozen=True, kw_only=True, tag="IssueWorkerKey"):
     """Store a worker's next key, unless it has one already. The value is its next key."""
-
-    needs_level = 4
 
     name: Name
     key: WorkerKey
@@ -92,8 +88,6 @@ class IssueWorkerKey(Command[WorkerKey], frozen=True, kw_only=True, tag="IssueWo
 
 class ConfirmWorkerKey(Command[bool], frozen=True, kw_only=True, tag="ConfirmWorkerKey"):
     """The worker has used its next key, so its previous credential is no longer accepted."""
-
-    needs_level = 4
 
     name: Name
     key: str
@@ -126,8 +120,6 @@ class ConfirmWorkerKey(Command[bool], frozen=True, kw_only=True, tag="ConfirmWor
 class ReportRetiredKey(Command[bool], frozen=True, kw_only=True, tag="ReportRetiredKey"):
     """Record in the audit log that a retired key was used, and forget that key."""
 
-    needs_level = 4
-
     name: Name
     key: str
 
@@ -150,8 +142,6 @@ class ReportRetiredKey(Command[bool], frozen=True, kw_only=True, tag="ReportReti
 class NoteClusterSecret(Command[None], frozen=True, kw_only=True, tag="NoteClusterSecret"):
     """Record that a worker with a key has also proved the cluster secret with that key id."""
 
-    needs_level = 4
-
     name: Name
     key_id: str
 
@@ -167,8 +157,6 @@ class NoteClusterSecret(Command[None], frozen=True, kw_only=True, tag="NoteClust
 
 class RequireWorkerKeys(Command[WorkerPolicy], frozen=True, kw_only=True, tag="RequireWorkerKeys"):
     """Stop accepting the cluster secret from workers, or accept it again."""
-
-    needs_level = 4
 
     is_required: bool
 
@@ -188,8 +176,6 @@ class RequireWorkerKeys(Command[WorkerPolicy], frozen=True, kw_only=True, tag="R
 
 class AcceptLabels(Command[Node], frozen=True, kw_only=True, tag="AcceptLabels"):
     """Give a worker the labels that it has requested, if they are still these."""
-
-    needs_level = 4
 
     name: Name
     labels: dict[Label, Label]
@@ -220,8 +206,6 @@ class AcceptLabels(Command[Node], frozen=True, kw_only=True, tag="AcceptLabels")
 
 class ReserveNode(Command[Node], frozen=True, kw_only=True, tag="ReserveNode"):
     """Reserve a node for jobs with one of these tags; no tags end the reservation."""
-
-    needs_level = 4
 
     name: Name
     only_for: tuple[Label, ...]
@@ -255,8 +239,6 @@ def is_held_by_other(node: Node, instance: str, now: datetime) -> bool:
 class TakeIdentity(Command[Node], frozen=True, kw_only=True, tag="TakeIdentity"):
     """Make a process the only one that may start runs under a node's name."""
 
-    needs_level = 4
-
     name: Name
     instance: str
 
@@ -287,7 +269,7 @@ class TakeIdentity(Command[Node], frozen=True, kw_only=True, tag="TakeIdentity")
 def note_secrets(state: ClusterState, run: Run) -> None:
     """Record the secrets of a run that was just assigned, if its node is a worker."""
     node = state.nodes.get(run.node or "")
-    if not state.has(Rule.WORKER_SECRETS) or node is None or node.role != "worker":
+    if node is None or node.role != "worker":
         return
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     secrets = set(job.spec.secrets if job else ())
@@ -295,7 +277,7 @@ def note_secrets(state: ClusterState, run: Run) -> None:
         return
     secrets |= {f"parameter {it.name} of job {run.job}" for it in run.secrets}
     for upstream in map(state.run, upstream_ids(run)):
-        if _may_pass_secrets(state, upstream):
+        if _may_pass_secrets(upstream):
             secrets.add(f"secrets in the upstream outputs of job {run.job}")
     identity = identity_of(state, node.name)
     if not secrets.issubset(identity.secrets):
@@ -303,17 +285,10 @@ def note_secrets(state: ClusterState, run: Run) -> None:
         state.workers[node.name] = msgspec.structs.replace(identity, secrets=names)
 
 
-def _may_pass_secrets(state: ClusterState, upstream: Run | None) -> bool:
+def _may_pass_secrets(upstream: Run | None) -> bool:
     if upstream is None or upstream.messages.sealed_outputs:
         return True
-    awaits_result = upstream.is_open or upstream.state is RunState.LOST
-    return awaits_result and state.has(Rule.LATE_WORKER_SECRETS)
-
-
-def note_secrets_of_active_runs(state: ClusterState) -> None:
-    """Record what release 0.6.0 has sent for the active runs that workers reported or reconnected."""
-    for run in state.in_order(it for it in state.open_runs.values() if it.has_node):
-        note_secrets(state, run)
+    return upstream.is_open or upstream.state is RunState.LOST
 
 
 def _unknown(name: str) -> Outcome[Never]:

@@ -6,7 +6,7 @@ The state only stores them. `croncord/scheduler/DESIGN.md` describes how an upda
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -67,8 +67,6 @@ class ZoneUpdate(Part, frozen=True, kw_only=True):
 
 class ShareZoneRules(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="ShareZoneRules"):
     """Store a member's rules for zones for which the cluster has none, or older ones."""
-
-    needs_level: ClassVar[int] = 6
 
     node: str
     tzdata: str
@@ -131,8 +129,6 @@ class CorrectedTime(Part, frozen=True, kw_only=True):
 
 class CorrectNextTimes(LeaderCommand[None], frozen=True, kw_only=True, tag="CorrectNextTimes"):
     """Store one batch of a recalculation."""
-
-    needs_level: ClassVar[int] = 6
 
     recalculation: Recalculation
     zone_revision: int

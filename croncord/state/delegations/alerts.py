@@ -7,12 +7,10 @@ in the middle.
 """
 
 from datetime import datetime, timedelta
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain import feature_level
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.notifications.late_results import (
     KINDS_WITH_LOGS,
@@ -46,7 +44,7 @@ class LateReports(Value, frozen=True, kw_only=True):
     """The last one of each kind."""
     slowest_runs: dict[str, SlowRun] = {}  # noqa: RUF012  # msgspec copies it
     """The successes that may have missed a deadline, which only the leader can compute."""
-    results: Annotated[dict[str, tuple[HeldResult, ...]], feature_level.since(7)] = {}  # noqa: RUF012
+    results: dict[str, tuple[HeldResult, ...]] = {}  # noqa: RUF012
     """The distinct ones of each kind."""
 
 
@@ -75,7 +73,7 @@ def hold(state: ClusterState, run: Run, notification: Notification) -> bool:
         return False
     if (earlier := held.notices.get(notification.kind)) and notification.kind != "recovery":
         notification = replace(notification, more=earlier.more + 1)
-    if notification.kind in KINDS_WITH_LOGS and state.has(Rule.LATE_RESULTS):
+    if notification.kind in KINDS_WITH_LOGS:
         results = with_result(held.results.get(notification.kind, ()), run, notification)
         held = replace(held, results=held.results | {notification.kind: results})
     LATE_REPORTS.of(state)[run.job_id] = replace(

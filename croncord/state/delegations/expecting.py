@@ -120,8 +120,6 @@ def overdue_runs(state: ClusterState, at: datetime) -> Iterator[Run]:
 class ExpireReports(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireReports"):
     """Mark up to `limit` overdue records as lost, or give their nodes more time."""
 
-    needs_level = 6
-
     limit: int
     behind_seconds: dict[str, Seconds] = {}  # noqa: RUF012  # msgspec copies it
     """By node, how far its clock is behind the leader's."""

@@ -8,7 +8,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.domain.delegation import Delegation, Terms, cluster_fields
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import expected_nodes, may_run
 from croncord.domain.model import Job, Name, join_names
 from croncord.domain.node_model import Node
@@ -32,6 +31,9 @@ from croncord.state.state import ClusterState, Outcome, refuse
 
 _STOPS_KEPT: Final = 20
 
+_AUTONOMOUS_LEVEL = 6
+"""A stored node has a lower one if it is still joining, or has not started since a conversion."""
+
 
 def why_not_delegated(state: ClusterState, job: Job, node: Node) -> str:
     """Return why the node must not start the job by itself; empty if it should."""
@@ -52,7 +54,7 @@ def why_no_owner(state: ClusterState, node: Node) -> str:
     name = node.name
     has_limit = any(f"{key}={value}" in state.label_limits for key, value in node.labels.items())
     causes = (
-        (not Rule.AUTONOMOUS_JOBS.applies_at(node.level), f"{name} has not been upgraded"),
+        (node.level < _AUTONOMOUS_LEVEL, f"{name} has not been upgraded"),
         (node.ephemeral_seconds, f"{name} is an ephemeral worker"),
         (node.max_runs or has_limit, f"{name} has a run limit"),
         (node.draining, f"{name} is drained"),
@@ -73,7 +75,7 @@ def settle_delegations(state: ClusterState, command: Command) -> list[Run]:
             rows += _review(state, owner, command)
         if (job := state.jobs.get(job_id)) and (free := nodes - table.of_job(job_id).keys()):
             _begin(state, job, free, command)
-    if removed and state.has(Rule.RETURNING_HOSTS):
+    if removed:
         keep_for_return(state, removed, command.at)
     return rows
 
@@ -116,7 +118,7 @@ def _begin(state: ClusterState, job: Job, names: Collection[str], command: Comma
             first_due=job.next_due,
             target=node.name if every_node else "",
             is_adopted=is_adopted_on(state, node.name, job.id),
-            first_version=job.version if state.has(Rule.DELEGATED_VERSIONS) else 0,
+            first_version=job.version,
         )
         owner = Delegation(
             job_id=job.id,
@@ -164,7 +166,7 @@ def _has_run_elsewhere(state: ClusterState, job: Job, name: str) -> bool:
 def may_go_elsewhere(state: ClusterState, job: Job, run: Run, name: str) -> bool:
     """Whether a queued run or a retry, which keeps the target of its version, can miss that node."""
     # A delayed run gets the job's newest version when it is due.
-    if run.node or run.backfill or run.is_later or not state.has(Rule.QUEUED_BEFORE_MOVE):
+    if run.node or run.backfill or run.is_later:
         return False
     version = state.job_version(job.id, run.job_version) or job
     nodes = (run.target,) if run.target else version.spec.target.nodes
@@ -194,18 +196,16 @@ def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Ru
 
 def _is_node_gone(state: ClusterState, owner: Delegation) -> bool:
     """Whether no node can report the delegation's times any more."""
-    node = state.nodes.get(owner.node)
-    if node is None:  # after a restore or a recovery, it may still be running
-        return not (owner.outlasts_node or _outlasts_recovery(state, owner))
-    if state.has(Rule.RETURNING_HOSTS):
+    if owner.node in state.nodes:
         return False
-    return _has_joined_again(owner, node) if owner.outlasts_node else node.disk != owner.disk
+    # After a restore or a recovery, it may still be running.
+    return not (owner.outlasts_node or _outlasts_recovery(state, owner))
 
 
 def _outlasts_recovery(state: ClusterState, owner: Delegation) -> bool:
     """Whether `cluster recover` has abandoned the node, and no user has moved the job since."""
     removal, job = state.removed.get(owner.disk), state.jobs.get(owner.job_id)
-    if not (removal and removal.by == BY_RECOVER and job and state.has(Rule.RETURNING_HOSTS)):
+    if not (removal and removal.by == BY_RECOVER and job):
         return False
     target = job.spec.target
     return job.spec.autonomous and (target.every_node or owner.node in target.nodes)
@@ -268,8 +268,6 @@ def end_delegation(state: ClusterState, owner: Delegation, at: datetime) -> None
 
 class ReclaimJob(Command[Job], frozen=True, kw_only=True, tag="ReclaimJob"):
     """Take a job, which may have been deleted, back from nodes that are down."""
-
-    needs_level = 6
 
     job_id: str
     nodes: tuple[Name, ...]

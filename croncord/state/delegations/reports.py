@@ -8,7 +8,6 @@ from typing import Final, Literal
 from msgspec.structs import replace
 
 from croncord.domain.delegation import PROMPT, Action, Delegation, Entry, run_of
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.log_replicas import choose_replicas
@@ -62,7 +61,6 @@ class JobReport(Part, frozen=True, kw_only=True):
 class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="ReportRuns"):
     """Record a node's entries. Repeating it changes nothing."""
 
-    needs_level = 6
     is_audited = False
 
     node: str
@@ -121,7 +119,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         rows: list[Run] = []
         for entry in entries.values():
             rows += self._record(state, owner, job, entry, report)
-            if entry.action == "returned" and state.has(Rule.ONE_RETURNED_TIME):
+            if entry.action == "returned":
                 owner = replace(owner, has_returned=True)
         for entry in self._early_entries(state, owner, report):
             rows += self._record(state, owner, job, entry, report)
@@ -142,8 +140,6 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
     def _early_entries(
         self, state: ClusterState, owner: Delegation, report: JobReport
     ) -> list[Entry]:
-        if not state.has(Rule.EARLY_REPORTS):
-            return []
         return owner.early_entries(report.entries, self.at)[: EXCESS_MAX - owner.excess]
 
     def _settle_expected(
@@ -166,13 +162,10 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         self, state: ClusterState, owner: Delegation, job: Job, entry: Entry, report: JobReport
     ) -> list[Run]:
         """Store the run of one entry, unless its time has a better record."""
-        if state.has(Rule.DELEGATED_VERSIONS):
-            version = delegated_version(state, owner, entry.job_version)
-        else:
-            version = state.job_version(job.id, entry.job_version) or job
+        version = delegated_version(state, owner, entry.job_version)
         if version is None:
             return []
-        run = run_of(version, self.node, owner.terms.target, owner.shard, entry, level=state.level)
+        run = run_of(version, self.node, owner.terms.target, owner.shard, entry)
         known = state.run(run.id)
         if not _may_record(owner, entry, known):
             return []
@@ -268,7 +261,7 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
         newer = sum(run.nominal_time < it.nominal_time <= self.at for it in others)
         if job.spec.overlap == "queue_one" and newer > 1:  # one runs, and one waits for it
             return self._skip(state, run, Reason.QUEUE_FULL, "newer runs wait instead")
-        precedes_pause = state.has(Rule.HELD_HAND_BACKS) and not owner.stop_at(run.nominal_time)
+        precedes_pause = not owner.stop_at(run.nominal_time)
         runs = admit(state, job, with_version(run, job), "", precedes_pause=precedes_pause)
         return store_runs(state, runs, self)
 

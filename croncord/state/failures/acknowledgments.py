@@ -2,15 +2,13 @@
 """Acknowledgment of failures. It changes no run or job state."""
 
 from collections.abc import Iterable
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Instant
-from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.failures.giving_up import is_routine
@@ -27,18 +25,14 @@ _NOT_OPEN: Final = "the run is not a current failure of the job"
 class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="AcknowledgeFailure"):
     """Acknowledge an open failure by its run, or undo that."""
 
-    needs_level = 4
-
     job_id: str
     run_id: str
     undo: bool = False
-    note: Annotated[str, since(6)] = ""
-    until: Annotated[Instant | None, since(7)] = None
-    any_error: Annotated[bool, since(7)] = False
+    note: str = ""
+    until: Instant | None = None
+    any_error: bool = False
 
     def apply(self, state: ClusterState) -> Outcome[None]:
-        if not state.has(Rule.OPEN_FAILURES):
-            return self._apply_to_result(state)
         failure = state.failures.of_run(self.run_id)
         if failure is None or failure.job_id != self.job_id:
             return refuse("conflict", _NOT_OPEN)
@@ -60,8 +54,6 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
             any_error=self.any_error,
         )
         known = failure.acknowledgment
-        if not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
-            return new if self.note else known or new
         if known is not None and self.note and not new.only_silences:
             return replace(known, by=self.by, note=self.note)
         note = self.note or (known.note if known else "")
@@ -69,25 +61,11 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
 
     def _undo(self, state: ClusterState, failure: OpenFailure) -> None:
         job = state.jobs[failure.job_id]
-        has_ended = state.has(Rule.ACKNOWLEDGED_WORK_STAYS) and not is_failing(
-            state, failure, self.at
-        )
+        has_ended = not is_failing(state, failure, self.at)
         needs_alert = has_ended and not has_open_alert(state, job, self.at)
         store(state, replace(failure, acknowledgment=None, has_recurred=False))
         if needs_alert:
             reopen_alert(state, job, failure)
-
-    def _apply_to_result(self, state: ClusterState) -> Outcome[None]:
-        entry = state.result_of(self.job_id).entries.get(self.run_id)
-        if entry is None or entry.state is RunState.SUCCEEDED:
-            return refuse("conflict", _NOT_OPEN)
-        known = dict(state.acknowledgments.get(self.job_id, {}))
-        if self.undo:
-            known.pop(entry.id, None)
-        else:
-            known.setdefault(entry.id, Acknowledgment(state=entry.state, by=self.by, at=self.at))
-        state.set_acknowledgments(self.job_id, known)
-        return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "failure.unacknowledge" if self.undo else "failure.acknowledge"

@@ -3,7 +3,6 @@
 
 from typing import Final
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
@@ -26,7 +25,7 @@ def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: boo
     """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
     if is_stopped_by_guard(state, run):
         return job.failures
-    is_per_node = state.has(Rule.FAILURES_PER_TRIGGER) and job.spec.target.every_node
+    is_per_node = job.spec.target.every_node
     counted = COUNTED_TRIGGERS.of(state)
     if status(run).job == "success":
         if is_per_node and job.failures and not _ran_without_errors(state, job, run):

@@ -6,11 +6,10 @@ progress, and stand in for the records once retention has deleted them.
 """
 
 from datetime import datetime
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Value
 from croncord.state.command import LeaderCommand
 from croncord.state.state import ClusterState, FeatureTable, Outcome
@@ -29,12 +28,12 @@ class BackfillResult(Value, frozen=True, kw_only=True):
     """Becomes a success when the same work succeeds."""
     skipped: int = 0
     """Canceled, killed, or skipped on purpose."""
-    blocked: Annotated[int, since(6)] = 0
+    blocked: int = 0
     """Steps that were skipped because an earlier one did not succeed, and have not run since."""
-    records: Annotated[int, since(6)] = 0
-    newest_record: Annotated[datetime | None, since(6)] = None
+    records: int = 0
+    newest_record: datetime | None = None
     """The run records from which the counts were last derived: their number and latest creation."""
-    is_derived: Annotated[bool, since(6)] = False
+    is_derived: bool = False
     """Whether no run has changed the counts since."""
 
     @property
@@ -59,8 +58,6 @@ class PutBackfillResult(LeaderCommand[None], frozen=True, kw_only=True, tag="Put
 
     Below feature level 6, a repaired backfill returns to its earlier result if its records expire.
     """
-
-    needs_level = 6
 
     key: str
     result: BackfillResult

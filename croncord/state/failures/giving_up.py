@@ -11,7 +11,6 @@ from itertools import combinations
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.failures import ANY, OpenFailure, values_digest
 from croncord.domain.model import Instant, Job, JobSpec
@@ -26,10 +25,9 @@ GIVEN_UP = FeatureTable("given_up", Instant)
 """By job ID, when a success removed failures without doing their work. Until the next failure."""
 
 
-def is_given_up(state: ClusterState, failure: OpenFailure) -> bool:
-    """Below `Rule.ACKNOWLEDGED_WORK_STAYS` it is undecided, and no alert ends because of it."""
+def is_given_up(failure: OpenFailure) -> bool:
     known = failure.acknowledgment
-    if known is None or known.only_silences or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+    if known is None or known.only_silences:
         return False
     return not known.is_routine or _is_for_one_date(failure)
 
@@ -40,12 +38,12 @@ def is_given_up_skip(state: ClusterState, run: Run) -> bool:
     The step's further skips for the same cause are neither listed nor sent until it has succeeded.
     """
     is_stopped_step = status(run).alert == "stopped" and gates_of(run).skip_alert == "step"
-    if not (is_stopped_step and state.has(Rule.LISTED_ALERTS)):
+    if not is_stopped_step:
         return False
     if state.failures.of_run(run.id):  # its own work is owed, such as a rerun's
         return False
     return any(
-        it.work.values == ANY and it.run.reason == run.reason and is_given_up(state, it)
+        it.work.values == ANY and it.run.reason == run.reason and is_given_up(it)
         for it in state.failures.of_job(run.job_id)
     )
 
@@ -66,7 +64,7 @@ def was_given_up(state: ClusterState, job_id: str, since: datetime) -> bool:
     if removed_at is not None and removed_at >= since:
         return True
     return any(
-        it.acknowledgment and it.acknowledgment.at >= since and is_given_up(state, it)
+        it.acknowledgment and it.acknowledgment.at >= since and is_given_up(it)
         for it in state.failures.of_job(job_id)
     )
 
@@ -74,7 +72,7 @@ def was_given_up(state: ClusterState, job_id: str, since: datetime) -> bool:
 def with_routine_noted(state: ClusterState, failure: OpenFailure, now: datetime) -> OpenFailure:
     """Record on its acknowledgment, if it has one, that a schedule will do the same work."""
     known = failure.acknowledgment
-    if known is None or known.is_routine or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+    if known is None or known.is_routine:
         return failure
     return replace(
         failure, acknowledgment=replace(known, is_routine=is_routine(state, failure, now))

@@ -7,7 +7,6 @@ recorded before the times that it has passed over.
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import ANY, OpenFailure, covered_keys, stands_in
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
@@ -20,7 +19,7 @@ from croncord.state.state import ClusterState
 
 def is_overtaken(state: ClusterState, job: Job, run: Run) -> bool:
     """Whether a later run has done the work. The run still alerts, but the job is not failing."""
-    if not (run.delegated_to and status(run).owed == "always" and state.has(Rule.OVERTAKEN_RUNS)):
+    if not (run.delegated_to and status(run).owed == "always"):
         return False
     failure = new_failure(state, job, run)
     if failure.silence:

@@ -1,22 +1,16 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The open failures of a job, for every page, command and alert that reports them.
+"""The open failures of a job, for every page, command and alert that reports them."""
 
-Before `Rule.OPEN_FAILURES` they are derived from the job's result. The table starts with those.
-"""
-
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from collections.abc import Set as AbstractSet
 from datetime import date, datetime, timedelta
 from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.failures import ANY, OpenFailure, Silence, Work, work_of
-from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope
+from croncord.domain.jobs.failures import OpenFailure, Silence, Work, work_of
+from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, backfill_key
 from croncord.domain.runs.status import status
 from croncord.state.adoptions.table import ADOPTIONS
@@ -28,24 +22,16 @@ GIVEN_UP_WINDOW: Final = timedelta(hours=24)
 
 def failures_of(state: ClusterState, job: Job) -> list[OpenFailure]:
     """Return the job's entries, including the acknowledged ones."""
-    if state.has(Rule.OPEN_FAILURES):
-        return state.failures.of_job(job.id)
-    return _failures_in_result(state, job)
+    return state.failures.of_job(job.id)
 
 
 def unacknowledged_count(state: ClusterState, job: Job) -> int:
-    if state.has(Rule.OPEN_FAILURES):
-        count = state.failures.counts.get(job.id, 0)
-        return count and count - state.failures.acknowledged_counts[job.id]
-    if not _may_have_failures(state, job.id):
-        return 0
-    return sum(it.acknowledgment is None for it in _failures_in_result(state, job))
+    count = state.failures.counts.get(job.id, 0)
+    return count and count - state.failures.acknowledged_counts[job.id]
 
 
-def is_still_open(state: ClusterState, job: Job, run_id: str) -> bool:
-    if state.has(Rule.OPEN_FAILURES):
-        return state.failures.of_run(run_id) is not None
-    return run_id in state.result_of(job.id).entries
+def is_still_open(state: ClusterState, run_id: str) -> bool:
+    return state.failures.of_run(run_id) is not None
 
 
 def still_failing(state: ClusterState, job: Job, now: datetime) -> list[OpenFailure]:
@@ -76,24 +62,17 @@ def has_succeeded_since(state: ClusterState, job_id: str, since: datetime) -> bo
 
 def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
     """Whether an adopted entry's command did not start, so that it may still be broken."""
-    return (
-        run.had_no_work and state.has(Rule.IDLE_ADOPTED_JOBS) and run.job_id in ADOPTIONS.of(state)
-    )
+    return run.had_no_work and run.job_id in ADOPTIONS.of(state)
 
 
 def failing_job_set(state: ClusterState) -> AbstractSet[str]:
     """Like `jobs_with_failures`, but cheaper because it has no order."""
-    if state.has(Rule.OPEN_FAILURES):
-        return state.failures.counts.keys()
-    return set(jobs_with_failures(state))
+    return state.failures.counts.keys()
 
 
 def jobs_with_failures(state: ClusterState) -> Iterable[str]:
-    """Return the IDs of the jobs for which `failures_of` may return something, newest first."""
-    if state.has(Rule.OPEN_FAILURES):
-        return state.failures.job_ids()
-    found = (it for it in state.jobs if _may_have_failures(state, it))
-    return sorted(found, key=lambda it: (state.last_due(it) or state.jobs[it].anchor, it))[::-1]
+    """Return the IDs of the jobs that have open failures, newest first."""
+    return state.failures.job_ids()
 
 
 def failures_of_date(
@@ -152,54 +131,3 @@ def repeated_failure(state: ClusterState, run: Run) -> OpenFailure | None:
 
 def backfill_of(run: Run) -> str:
     return run.inherited.backfill or backfill_key(run.job_id, run.backfill)
-
-
-def _may_have_failures(state: ClusterState, job_id: str) -> bool:
-    return job_id in state.watches or state.last_state(job_id) not in (None, RunState.SUCCEEDED)
-
-
-def _failures_in_result(state: ClusterState, job: Job) -> list[OpenFailure]:
-    result, acknowledged = state.result_of(job.id), state.acknowledgments.get(job.id, {})
-    entries = [*result.failures(job, state), *_steps_skipped_in_vain(state, result)]
-    if all(it.id in acknowledged for it in entries):  # else they are the cause to show
-        entries += _dropped_runs(state, job, result)
-    return [
-        replace(_from_entry(state, job, it), acknowledgment=acknowledged.get(it.id))
-        for it in sorted(entries, key=lambda it: it.id)
-    ]
-
-
-def _from_entry(state: ClusterState, job: Job, entry: RunEntry) -> OpenFailure:
-    if (run := state.run(entry.id)) is None:  # its inputs are unknown
-        work = Work(node=overlap_scope(job.spec.target, entry.target), values=ANY)
-        since = entry.finished_at or entry.decided_at
-        return OpenFailure(job_id=job.id, work=work, run=entry, since=since)
-    if run.group:  # the entry stands for the whole group
-        run = replace(run, target="", item="")
-    return replace(new_failure(state, job, run), run=entry, backfill="")
-
-
-def _steps_skipped_in_vain(state: ClusterState, result: JobResult) -> Sequence[RunEntry]:
-    """Return the steps that were skipped for a lost run that turned out to have succeeded."""
-    skipped = ((it, state.run(it.id)) for it in result.current if it.state is RunState.SKIPPED)
-    return [
-        entry
-        for entry, run in skipped
-        if run
-        and run.reason is Reason.DEPENDENCY_FAILED
-        and (upstream := state.run(run.upstream))
-        and upstream.did_work
-    ]
-
-
-def _dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
-    """Return the unintended skips that caused an alert. A paused job has none."""
-    alert_state = state.watches.get(job.id)
-    if alert_state is None or job.spec.paused or not state.has(Rule.MISSED_RUN_ALERTS):
-        return []
-    return [
-        entry
-        for scope, entry in result.dropped.items()
-        if (alert_state.trouble.get(scope) == "missed" or scope in alert_state.skipping)
-        and is_current_scope(scope, job, state)
-    ]

@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import (
     ANY,
     CLUSTER_MAX,
@@ -40,11 +39,9 @@ from croncord.state.failures.giving_up import (
 from croncord.state.failures.overtaken import has_later_success, is_overtaken
 from croncord.state.failures.reading import (
     backfill_of,
-    failures_of,
     has_succeeded_since,
     is_failing,
     is_stopped_by_guard,
-    jobs_with_failures,
     new_failure,
     repeated_failure,
     work_of_run,
@@ -61,7 +58,7 @@ _ITEMS: Final = "/#"
 def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = False) -> bool:
     """Open or close the failures of a finished run or group member. Return whether it closed any."""
     job = state.jobs.get(run.job_id)
-    if job is None or not state.has(Rule.OPEN_FAILURES):
+    if job is None:
         return False
     if _replaces_blocked_step(run) and not was_lost:
         count_in_backfill(state, backfill_of(run), blocked=-1)
@@ -96,13 +93,11 @@ def repeated_failures(state: ClusterState, run: Run, at: datetime) -> list[OpenF
         return []
     work = work_of_run(state, job, run)
     others = (it for it in _candidates(state, job, run, work) if it.run.flow != run.flow_id)
-    return [it for it in others if _is_meant_for(state, run, it) and stands_in(run, it, job, at)]
+    return [it for it in others if _is_meant_for(run, it) and stands_in(run, it, job, at)]
 
 
-def _is_meant_for(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
+def _is_meant_for(run: Run, failure: OpenFailure) -> bool:
     """Whether a user has repeated the failure's workflow run, scheduled time or date."""
-    if not state.has(Rule.IDLE_REPETITIONS):
-        return False
     is_requested = bool(backfill_of(run) or run.is_date_given or run.inherited.generation)
     return is_requested and _is_for_same_time(run, failure)
 
@@ -115,7 +110,7 @@ def _is_for_same_time(run: Run, failure: OpenFailure) -> bool:
 def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
     """Do the same for the record that stands for a finished run group."""
     job = state.jobs.get(result.job_id)
-    if job is None or not state.has(Rule.OPEN_FAILURES):
+    if job is None:
         return False
     if status(result).job == "success":
         return _close(state, job, result, at, is_first_result=False)
@@ -127,7 +122,7 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
         return False
     is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
     if is_owed(result, whole.work, is_reported=is_reported):
-        _open(state, _with_cause(state, whole, result), at)
+        _open(state, _with_cause(whole, result), at)
     elif is_reported:
         _open_for_alert(state, job, result, at)
     return False
@@ -138,7 +133,7 @@ def _open_if_owed(state: ClusterState, job: Job, run: Run, at: datetime) -> None
     # A group is reported as a whole.
     is_reported = not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
     if is_owed(run, new.work, is_reported=is_reported):
-        _open(state, _with_cause(state, new, run), at, repeats=run.rerun_of)
+        _open(state, _with_cause(new, run), at, repeats=run.rerun_of)
         return
     if status(run).job != "exempt" and not run.rerun_of:
         count_in_backfill(state, new.backfill, skipped=1)
@@ -151,7 +146,7 @@ def _open_for_alert(state: ClusterState, job: Job, skipped: Run, at: datetime) -
 
     Any later success closes it, or a step that runs only on weekdays would owe every Sunday.
     """
-    if not (state.has(Rule.LISTED_ALERTS) and "missed" in kinds_of(job, state.notify_rule)):
+    if "missed" not in kinds_of(job, state.notify_rule):
         return
     if is_given_up_skip(state, skipped):
         return
@@ -162,22 +157,20 @@ def _open_for_alert(state: ClusterState, job: Job, skipped: Run, at: datetime) -
     new = new_failure(state, job, skipped)
     work = Work(node=new.work.node, item=new.work.item, values=ANY)
     new = replace(new, work=work, business_date=None, backfill="")
-    _open(state, _with_cause(state, new, skipped), at)
+    _open(state, _with_cause(new, skipped), at)
 
 
-def _with_cause(state: ClusterState, failure: OpenFailure, run: Run) -> OpenFailure:
-    if not state.has(Rule.LASTING_ACKNOWLEDGMENTS):
-        return failure
+def _with_cause(failure: OpenFailure, run: Run) -> OpenFailure:
     return replace(failure, cause=failure_digest(run))
 
 
 def _with_cause_of_its_run(state: ClusterState, known: OpenFailure) -> OpenFailure:
     """Let an acknowledgment last although its run is from before causes were stored."""
-    if known.cause or known.acknowledgment is None or not state.has(Rule.CAUSES_FROM_RUNS):
+    if known.cause or known.acknowledgment is None:
         return known
     run = state.run(known.run.id)
     # A late result has replaced the record of the loss that was acknowledged.
-    return _with_cause(state, known, run) if run and run.state is known.run.state else known
+    return _with_cause(known, run) if run and run.state is known.run.state else known
 
 
 def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str = "") -> None:
@@ -186,7 +179,7 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
         return
     table = state.failures
     known = table.of_run(new.run.id) or table.in_slot(new.slot)
-    if known is not None and _gives_way(state, known, new):
+    if known is not None and _gives_way(known, new):
         _remove(state, known)
         known = None
     is_repetition = known is not None
@@ -208,10 +201,10 @@ def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str =
     store(state, with_routine_noted(state, _with_acknowledgment_of_job(state, new), at))
 
 
-def _gives_way(state: ClusterState, known: OpenFailure, new: OpenFailure) -> bool:
+def _gives_way(known: OpenFailure, new: OpenFailure) -> bool:
     """Whether a report or a rerun replaces an entry that does not stand for its run's own work."""
     is_for_alert = status(known.run).job == "neutral" and known.work.values == ANY
-    has_own_work = new.work.values != ANY and state.has(Rule.LISTED_ALERTS)
+    has_own_work = new.work.values != ANY
     return known.silence is not None or (is_for_alert and has_own_work)
 
 
@@ -219,7 +212,7 @@ def _unless_ended(
     state: ClusterState, known: OpenFailure | None, at: datetime
 ) -> OpenFailure | None:
     """Remove given-up work that has left the list, so that its next failure is a new problem."""
-    if known is None or not state.has(Rule.ACKNOWLEDGED_WORK_STAYS) or is_failing(state, known, at):
+    if known is None or is_failing(state, known, at):
         return known
     _remove(state, known)
     return None
@@ -264,7 +257,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         _remove(state, failure)
     if repaired:
         GIVEN_UP.of(state).pop(job.id, None)
-    elif given_up and state.has(Rule.ACKNOWLEDGED_WORK_STAYS):
+    elif given_up:
         GIVEN_UP.of(state)[job.id] = at
     return bool(repaired or given_up)
 
@@ -295,11 +288,11 @@ def _covered(
     state: ClusterState, job: Job, run: Run, work: Work, at: datetime
 ) -> Iterator[OpenFailure]:
     """Yield the failures whose work a success has done, as Tuesday's plain run does Monday's."""
-    is_before_skips = precedes_skips(run, state.watches.get(job.id, AlertState()), at, state.level)
+    is_before_skips = precedes_skips(run, state.watches.get(job.id, AlertState()), at)
     for failure in _candidates(state, job, run, work):
         if is_before_skips and _awaits_later_run(failure, run):
             continue
-        if stands_in(run, failure, job, at) or _replaces_lane(state, run, failure):
+        if stands_in(run, failure, job, at) or _replaces_lane(run, failure):
             yield failure
 
 
@@ -330,10 +323,7 @@ def _given_up_to_close(
         return []
     nodes = cleared_scopes(job.spec, success.target) | _absent_nodes(state, job)
     failures = (it for node in nodes for it in state.failures.acknowledged(job.id, node))
-    if state.has(Rule.ACKNOWLEDGED_WORK_STAYS):  # before, each acknowledgment gave its work up
-        failures = (
-            it for it in failures if is_given_up(state, it) and not _awaits_like_work(it, done)
-        )
+    failures = (it for it in failures if is_given_up(it) and not _awaits_like_work(it, done))
     return [it for it in failures if not _is_untested(state, success, it)]
 
 
@@ -345,15 +335,13 @@ def _awaits_like_work(failure: OpenFailure, done: Work) -> bool:
 
 def _absent_nodes(state: ClusterState, job: Job) -> set[str]:
     """Return the nodes with acknowledged failures that have not come back after a restore."""
-    if not state.has(Rule.PROBLEM_REPORTS):
-        return set()
     names = state.failures.acknowledged_nodes(job.id)
     return {it for it in names if it and not is_in_target(job.spec.target, state.nodes, it)}
 
 
 def _before_every_node(state: ClusterState, run: Run, done: OpenFailure) -> OpenFailure | None:
     """Return the failure that a rerun repeats, if its job became an every-node job in between."""
-    if not (run.rerun_of and done.work.node and state.has(Rule.REPLACED_STEPS)):
+    if not (run.rerun_of and done.work.node):
         return None
     found = state.failures.in_slot(replace(done, work=replace(done.work, node="")).slot)
     is_for_group = found is not None and bool(found.group) and not found.work.item
@@ -375,15 +363,15 @@ def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
     # A group with tolerated failures is a warning too, and does not say what its members found.
     may_be_idle = result.variant == "empty_list" or result.reason is Reason.WARNING
     is_for_item = bool(failure.work.item) and not result.item
-    return may_be_idle and is_for_item and _is_meant_for(state, result, failure)
+    return may_be_idle and is_for_item and _is_meant_for(result, failure)
 
 
-def _replaces_lane(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
+def _replaces_lane(run: Run, failure: OpenFailure) -> bool:
     """Whether it repeats the failed step after an upstream rerun on other nodes, as after a move."""
     failed, lane = failure.run, run.inherited.lane
     is_later = failed.flow == run.flow_id and failed.generation < run.inherited.generation
     is_moved = failed.lane != lane and slots_overlap(failed.lane, lane)
-    return is_later and is_moved and state.has(Rule.REPLACED_STEPS)
+    return is_later and is_moved
 
 
 def _close_behind_loss(state: ClusterState, done: OpenFailure) -> None:
@@ -417,7 +405,7 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
         return
     if not run.rerun_of:
         yield from _unlisted_items(state, run, keys)
-    elif state.has(Rule.REPLACED_STEPS):
+    else:
         yield from _items_of_earlier_list(state, run)
 
 
@@ -449,7 +437,7 @@ def _correct(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
     if known is None:
         return
     if status(run).owed == "always":
-        _open(state, _with_cause(state, new_failure(state, job, run), run), at)
+        _open(state, _with_cause(new_failure(state, job, run), run), at)
     else:
         withdraw_loss(state, run.id)
         count_in_backfill(state, known.backfill, skipped=1)
@@ -497,7 +485,7 @@ def settle_silence(
         if owner is not None and owner.reported_until < last <= at + AHEAD:
             silence = replace(failure.silence, since=owner.reported_until)
             store(state, replace(failure, count=count, silence=silence))
-        elif not (state.has(Rule.RETURNING_HOSTS) and _is_done_since(state, failure)):
+        elif not _is_done_since(state, failure):
             _open(state, replace(failure, count=count, silence=None), at)
 
 
@@ -513,8 +501,6 @@ def _hold(state: ClusterState, job: Job, step: Run) -> None:
 
 def close_outdated_silences(state: ClusterState) -> None:
     """Follow a restore, which can find the success of a later time than an unreported one."""
-    if not state.has(Rule.RETURNING_HOSTS):
-        return
     for failure in [it for it in state.failures.values() if it.silence]:
         if _is_done_since(state, failure):
             _remove(state, failure)
@@ -542,7 +528,7 @@ def _is_done_since(state: ClusterState, failure: OpenFailure) -> bool:
         return True
     if not (is_plain and last.order > failure.run.order):
         return False
-    return not state.has(Rule.DONE_WITH_SAME_VALUES) or has_later_success(state, failure, last)
+    return has_later_success(state, failure, last)
 
 
 def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure]) -> None:
@@ -560,36 +546,6 @@ def _is_for_former_node(state: ClusterState, failure: OpenFailure) -> bool:
     if is_returning(state, name):  # its labels are unknown until it has started
         return bool(target.nodes) and name not in target.nodes
     return not is_in_target(target, state.nodes, name)
-
-
-def start_from_results(state: ClusterState, at: datetime) -> None:
-    """Fill the table, just before the cluster reaches `Rule.OPEN_FAILURES`. Sends no alerts."""
-    for job_id in sorted(jobs_with_failures(state)):
-        for failure in failures_of(state, state.jobs[job_id]):
-            _open(state, failure, at)
-    state.acknowledgments.clear()
-
-
-def list_alerted_skips(state: ClusterState, at: datetime) -> None:
-    """Give the open alerts their failures, when the cluster reaches `Rule.LISTED_ALERTS`.
-
-    Pagers get no new alert for such a skipped step, but a chat may be notified once more.
-    """
-    for job_id in sorted(state.watches):
-        job = state.jobs.get(job_id)
-        has_alert = "missed" in state.watches[job_id].trouble.values()
-        if job is None or not has_alert or job_id in state.failures.counts:
-            continue
-        skips = [it for it in state.recent.get(job_id, ()) if is_reported_drop(it, job, (), at)]
-        if skips:
-            _open_for_alert(state, job, skips[-1], at)
-
-
-def note_routine_work(state: ClusterState, at: datetime) -> None:
-    """Decide for the existing acknowledgments, when the cluster reaches the rule that needs it."""
-    for job_id in sorted(state.failures.acknowledged_counts):
-        for failure in state.failures.of_job(job_id):
-            store(state, with_routine_noted(state, failure, at))
 
 
 def store(state: ClusterState, failure: OpenFailure) -> None:

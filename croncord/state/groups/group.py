@@ -5,11 +5,9 @@ A trigger only stores the members: `shard_count` runs with the same `Run.group`,
 """
 
 from datetime import datetime
-from typing import Annotated
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Rollout, Value
 from croncord.domain.runs.approval import Request
@@ -44,7 +42,7 @@ class Group(Value, frozen=True, kw_only=True):
     """The number of members whose result a returning node can still change."""
     has_started: bool = False
     has_ended: bool = False
-    changed_nodes: Annotated[tuple[str, ...], since(5)] = ()
+    changed_nodes: tuple[str, ...] = ()
     """Of an every-node job, the nodes of the finished members whose script may have done work."""
 
     @property
@@ -82,7 +80,7 @@ def new_group(state: ClusterState, member: Run) -> Group:
 def changed_nodes(state: ClusterState, member: Run) -> list[str]:
     """Return the nodes that a rollout has changed or is changing. It holds while one is down."""
     group, members = GROUPS.of(state).get(member.group), state.group_index.members[member.group]
-    if group is None or not state.has(Rule.ROLLOUT_EVIDENCE):
+    if group is None:
         return []
     return [
         *group.changed_nodes,
@@ -105,10 +103,10 @@ def restart_canaries(state: ClusterState, group_id: str) -> None:
 
 def with_node_expected(state: ClusterState, run: Run) -> Run:
     """Count a member that missed its node as a failure, unless a user removed or relabeled it."""
-    if run.turn is None or member_result(run) != "absent" or not state.has(Rule.ROLLOUT_EVIDENCE):
+    if run.turn is None or member_result(run) != "absent":
         return run
     job, node = state.job_version(run.job_id, run.job_version), state.nodes.get(run.target)
-    if job is None or node is None or not is_expected(job, node, state):
+    if job is None or node is None or not is_expected(job, node):
         return run
     return replace(run, turn=replace(run.turn, expects_node=True))
 

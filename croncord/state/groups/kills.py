@@ -15,8 +15,6 @@ from croncord.state.state import ClusterState, Outcome, refuse
 class KillGroup(Command[int], frozen=True, kw_only=True, tag="KillGroup"):
     """Cancel a group's queued members and kill its running ones."""
 
-    needs_level = 4
-
     job_id: str
     group: str
     grace_seconds: int | None = None

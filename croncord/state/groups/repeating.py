@@ -1,11 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Repeats members of a finished run group, under the current version of its job."""
 
-from typing import Annotated
-
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.runs.group_verdict import Tally
 from croncord.domain.runs.record import FanOutData, Run, run_id
 from croncord.state.command import Part
@@ -36,7 +33,7 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
     """What those members pass on, each with its position."""
     failed: tuple[int, ...] = ()
     """The positions of the repeated members whose last execution failed or was killed."""
-    changed_nodes: Annotated[tuple[str, ...], since(5)] = ()
+    changed_nodes: tuple[str, ...] = ()
     """See `Group.changed_nodes`."""
 
 

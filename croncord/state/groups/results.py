@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import counts_as_failure, has_changed_node, member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -53,7 +52,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         return Ending()  # a late result for a group that was forgotten or continued since
     state.group_index.mark(run)  # a late result can stop the rollout too
     store_fan_out_data(state, run.group, run.shard_index, member_fan_out_data(run))
-    group = _with_evidence(state, _with_result(before, run), run)
+    group = _with_evidence(_with_result(before, run), run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
     if group.tally.total < group.size:
@@ -125,13 +124,11 @@ def _with_result(group: Group, run: Run) -> Group:
     return replace(group, success=min(run, group.success or run, key=_success_order))
 
 
-def _with_evidence(state: ClusterState, group: Group, run: Run) -> Group:
+def _with_evidence(group: Group, run: Run) -> Group:
     """Note what a finished member shows about the script, and which node it has changed."""
-    result, needs_work = member_result(run), state.has(Rule.ROLLOUT_EVIDENCE)
-    has_passed = result == "succeeded" or (result == "nothing" and not needs_work)
-    if has_passed and run.turn and run.turn.is_canary:
+    if member_result(run) == "succeeded" and run.turn and run.turn.is_canary:
         group = replace(group, passed_canaries=group.passed_canaries + 1)
-    if needs_work and has_changed_node(run):
+    if has_changed_node(run):
         group = replace(group, changed_nodes=(*group.changed_nodes, run.target))
     return group
 

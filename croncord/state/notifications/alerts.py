@@ -11,7 +11,6 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import (
@@ -30,7 +29,6 @@ from croncord.domain.notifications.routing import (
     AlertDecision,
     channels_of,
     is_below_threshold,
-    judge,
     kinds_of,
 )
 from croncord.domain.runs.gates import Source, gates_of, source_of
@@ -39,7 +37,6 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.delegations.alerts import hold, note_finish_time
-from croncord.state.failures.auto_pause import is_uncounted
 from croncord.state.failures.giving_up import GIVEN_UP, is_given_up_skip
 from croncord.state.failures.reading import new_failure, silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
@@ -76,15 +73,12 @@ def notify_run_finished(
         note_finish_time(state, job, row, at)
     if _is_unwatched_success(state, job, row):
         return
-    if not state.has(Rule.MISSED_RUN_ALERTS):
-        _notify_below_level_4(state, job, row, at)
-        return
     _store_unmet(state, job, row)
     if not is_given_up_skip(state, row):
-        _notify_from_level_4(state, job, row, at, is_tolerated=is_tolerated, repairs=repairs)
+        _notify(state, job, row, at, is_tolerated=is_tolerated, repairs=repairs)
 
 
-def _notify_from_level_4(
+def _notify(
     state: ClusterState, job: Job, row: Run, at: datetime, *, is_tolerated: bool, repairs: bool
 ) -> None:
     # The group's failed members, or the failed attempts, sent nothing.
@@ -96,19 +90,16 @@ def _notify_from_level_4(
     nodes_with_own_alert = () if row.group else state.nodes
     current = without_removed_nodes(before, nodes_with_own_alert, wanted)
     others = chain(state.recent.lazily(job.id), blocking_runs(state, job, row))
-    judged = judge_run(
-        row, current, job, wanted=wanted, others=others, at=at, owed=owed, level=state.level
-    )
-    if state.has(Rule.PROBLEM_REPORTS):
-        judged = _as_problems_require(state, job, row, current, judged)
+    judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
+    judged = _as_problems_require(state, job, row, current, judged)
     store_alert_state(state, job.id, before, with_unreported(judged.alert_state, row, at))
 
-    if state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent):
+    if repeats_miss(row, before, state.recent):
         return
     for kind in judged.kinds:
         notification = result_notification(state, job, row, at, kind)
         notification = _with_what_remains(notification, judged, wanted, owed)
-        notification = _as_alert_end(state, notification, judged)
+        notification = _as_alert_end(notification, judged)
         if kind == "recovery" and _gives_up(state, job, before, at):
             notification = msgspec.structs.replace(notification, is_given_up=True)
         if kind == "warning" and not hides_failure:
@@ -117,30 +108,15 @@ def _notify_from_level_4(
         notify_result(state, job, row, notification, may_merge=bool(before.trouble))
 
 
-def _as_alert_end(
-    state: ClusterState, notification: Notification, judged: AlertDecision
-) -> Notification:
+def _as_alert_end(notification: Notification, judged: AlertDecision) -> Notification:
     """Keep a success that stands for a recovery from waiting among the routine notifications."""
-    is_end = notification.kind == "success" and judged.ends_alert and state.has(Rule.ALERTS_FIRST)
+    is_end = notification.kind == "success" and judged.ends_alert
     return msgspec.structs.replace(notification, is_alert_end=True) if is_end else notification
 
 
 def _gives_up(state: ClusterState, job: Job, before: AlertState, at: datetime) -> bool:
     """Whether a success has just ended the job's alert without doing the failed work."""
     return bool(before.trouble) and GIVEN_UP.of(state).get(job.id) == at
-
-
-def _notify_below_level_4(state: ClusterState, job: Job, row: Run, at: datetime) -> None:
-    before = state.watches.get(job.id, _NO_ALERTS)
-    judged = judge(row, before, job, state.notify_rule)
-    store_alert_state(state, job.id, before, judged.alert_state)
-    for kind in judged.kinds:
-        notification = result_notification(state, job, row, at, kind)
-        if state.has(Rule.REMAINING_ALERTS):
-            notification = _with_what_remains(
-                notification, judged, kinds_of(job, state.notify_rule), owed=None
-            )
-        notify_job(state, job, notification, at)
 
 
 def _may_have_missed_deadline(job: Job, row: Run) -> bool:
@@ -173,10 +149,8 @@ def _wanted_kinds(state: ClusterState, job: Job, *, hides_failure: bool) -> tupl
     return wanted
 
 
-def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
-    """Count the job's open failures that keep its alert open; None below feature level 5."""
-    if not state.has(Rule.OPEN_FAILURES):
-        return None
+def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed:
+    """Count the job's open failures that keep its alert open."""
     count = state.failures.counts[row.job_id]
     if is_tolerated:  # or a rollout that always has a failure would never recover
         count -= sum(it.group == row.group for it in state.failures.of_job(row.job_id))
@@ -185,7 +159,7 @@ def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -
 
 def _has_repairing_member(state: ClusterState, row: Run) -> bool:
     """Whether a member has closed the failure that the alert is about, before its group ended."""
-    if not (row.group and state.has(Rule.REPAIRING_MEMBERS)):
+    if not row.group:
         return False
     alert_state = state.watches.get(row.job_id, _NO_ALERTS)
     # An alert with a due time is about a dropped run, which may have opened no failure.
@@ -215,13 +189,11 @@ def _has_overdue_run(state: ClusterState, job: Job, alert_state: AlertState) -> 
     """Whether another run keeps the alert open, which the leader would otherwise send again."""
     is_alerted = "too_long" in kinds_of(job, state.notify_rule)
     has_run = bool(alert_state.long_runs or alert_state.deadlines)
-    return has_run and is_alerted and state.has(Rule.DERIVED_ALERTS)
+    return has_run and is_alerted
 
 
 def _is_held_back(state: ClusterState, job: Job, failed: Run) -> bool:
     work = work_of_run(state, job, failed)
-    if not state.has(Rule.FAILURES_OF_SAME_WORK):
-        return not is_uncounted(job, failed) and is_below_threshold(job, work)
     return is_below_threshold(job, work, _count_of_work(state, job, failed))
 
 
@@ -260,10 +232,10 @@ def _without_recovery(state: ClusterState, job: Job, judged: AlertDecision) -> A
 
 
 def _with_what_remains(
-    notification: Notification, judged: AlertDecision, wanted: Sequence[JobKind], owed: Owed | None
+    notification: Notification, judged: AlertDecision, wanted: Sequence[JobKind], owed: Owed
 ) -> Notification:
     """Add how many failures and alerts are still open after a success."""
-    if owed is not None and judged.leaves_alert_open:
+    if judged.leaves_alert_open:
         notification = msgspec.structs.replace(notification, open_failures=owed.failures)
     if notification.kind not in ("recovery", "success"):
         return notification
@@ -280,7 +252,7 @@ def _with_warnings(
     warnings = row.messages.warnings
     if not warnings:
         return notification
-    if row.wait and row.wait.warning and state.has(Rule.WAIT_WARNINGS):
+    if row.wait and row.wait.warning:
         warnings = (_without_foreign_names(state, job, row).detail, *warnings)
     return msgspec.structs.replace(notification, detail="; ".join(warnings)[:DETAIL_CHARACTERS])
 
@@ -290,7 +262,7 @@ def notify_result(
 ) -> None:
     if hold(state, row, notification):
         return
-    if notification.kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
+    if notification.kind == "missed":
         is_listed = status(row).owed in ("always", "if_lost") or state.failures.of_run(row.id)
         channels = route_event(state, job, notification, is_listed=bool(is_listed))
         _notify_dropped(state, channels, notification, may_merge=may_merge)
@@ -301,7 +273,7 @@ def notify_result(
 def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> None:
     """Alert on a step that was skipped for a lost run, whose own alert ends with its late success."""
     is_listed = state.failures.get(step.key) is not None  # its node may have been removed
-    if not (is_listed and state.has(Rule.OWED_STEP_ALERTS)):
+    if not is_listed:
         return
     job, run = state.jobs[step.job_id], step.run
     before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
@@ -332,16 +304,15 @@ def result_notification(
 ) -> Notification:
     """Describe a finished run for the job's channels."""
     notification = run_notification(_without_foreign_names(state, job, row), job, at, kind=kind)
-    if state.has(Rule.OPEN_FAILURES):
-        notification = msgspec.structs.replace(
-            notification,
-            business_date=row.business_date,
-            work=work_of_run(state, job, row).text[:DETAIL_CHARACTERS],
-            is_paused=job.is_auto_paused and state.has(Rule.PROBLEM_REPORTS),
-        )
-    if kind == "failure" and state.has(Rule.FAILURES_OF_SAME_WORK):
+    notification = msgspec.structs.replace(
+        notification,
+        business_date=row.business_date,
+        work=work_of_run(state, job, row).text[:DETAIL_CHARACTERS],
+        is_paused=job.is_auto_paused,
+    )
+    if kind == "failure":
         notification = _with_count_of_work(notification, _count_of_work(state, job, row))
-    if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
+    if kind == "missed":
         # The upstream job may belong to a team that this job's channels are not for.
         detail = (
             "" if notification.detail.startswith(f"run {row.upstream} of ") else notification.detail

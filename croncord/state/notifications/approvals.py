@@ -5,11 +5,10 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.domain.runs.record import Run
-from croncord.state.notifications.alerts import DETAIL_CHARACTERS, run_notification
+from croncord.state.notifications.alerts import run_notification
 from croncord.state.notifications.outbox import notify_job
 from croncord.state.state import ClusterState
 
@@ -22,9 +21,10 @@ def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime
     if run.approval is None or job.spec.notify.muted:
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
-    describe = _approval_request if state.has(Rule.APPROVAL_PER_REQUEST) else _old_approval_request
     notification = run_notification(run, job, at, kind="approval")
-    notify_job(state, job, msgspec.structs.replace(notification, detail=describe(run, until)), at)
+    notify_job(
+        state, job, msgspec.structs.replace(notification, detail=_approval_request(run, until)), at
+    )
 
 
 def _approval_request(run: Run, until: str) -> str:
@@ -36,11 +36,3 @@ def _approval_request(run: Run, until: str) -> str:
     day = run.business_date if run.business_date != run.nominal_time.date() else None
     is_released = run.wait is not None and run.wait.end == "released"
     return "\n".join((head, *option_lines(day, is_released=is_released), *lines))
-
-
-def _old_approval_request(run: Run, until: str) -> str:
-    """Return the text that is stored below feature level 4."""
-    inputs = [f"{name}={value}" for name, value in run.environment.items()]
-    inputs += [f"{secret.name}: a secret" for secret in run.secrets]
-    values = f" with {', '.join(inputs)}"[:DETAIL_CHARACTERS] if inputs else ""
-    return f"{run.by or 'Somebody'} asked for it{values}; it waits until {until}."

@@ -3,7 +3,6 @@
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import join_names
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.notifications.routing import style_of
@@ -50,11 +49,9 @@ class PutChannel(Command[Channel], frozen=True, kw_only=True, tag="PutChannel"):
         name = self.channel.name
         if name not in state.channels and len(state.channels) >= CHANNELS_MAX:
             return refuse(
-                "conflict",
-                f"the limit of {CHANNELS_MAX} channels is reached; delete one first",
-                before=f"there are {CHANNELS_MAX} channels already",
+                "conflict", f"the limit of {CHANNELS_MAX} channels is reached; delete one first"
             )
-        if name in state.channels and state.has(Rule.DERIVED_ALERTS):
+        if name in state.channels:
             self._follow_edit(state, state.channels[name])
         state.channels[name] = self.channel
         return Outcome(self.channel)
@@ -96,7 +93,6 @@ class DeleteChannel(Command[Channel], frozen=True, kw_only=True, tag="DeleteChan
             return refuse(
                 "conflict",
                 "the notification settings use this channel; remove the channel from those settings first",
-                before="it is one of the cluster's own channels; change the settings",
             )
         jobs = state.jobs.values()
         users = [job.name for job in jobs if self.name in job.spec.notify.channels]
@@ -133,23 +129,16 @@ class SetNotifySettings(
         if unknown := unknown_channel(state, self.settings.report.channels):
             return refuse("invalid", f"no channel is named {unknown!r}", "report.channels")
         settings, before = self.settings, state.notify_rule
-        if state.has(Rule.REPORT_PERIOD):
-            since = before.reported_at if before.report.channels else self.at
-            reported_at = since if settings.report.channels else None
-            settings = msgspec.structs.replace(settings, reported_at=reported_at)
+        since = before.reported_at if before.report.channels else self.at
+        reported_at = since if settings.report.channels else None
+        settings = msgspec.structs.replace(settings, reported_at=reported_at)
         state.notify_settings[NOTIFY_KEY] = settings
         return Outcome(settings)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         settings = self.settings
         channels, host = ", ".join(settings.channels), settings.smtp.host
-        parts = [
-            reworded(
-                state.level,
-                f"default channels {channels or 'none'}; SMTP server {host or 'none'}",
-                before=f"to {channels or 'nobody'}; {f'mail by {host}' if host else 'no mail'}",
-            )
-        ]
+        parts = [f"default channels {channels or 'none'}; SMTP server {host or 'none'}"]
         if (oauth := settings.smtp.oauth) is not None:
             parts.append(f"SMTP OAuth client {oauth.client_id} at {oauth.token_url}")
         parts.append(f"heartbeat {settings.heartbeat.shown or 'none'}")
@@ -160,8 +149,6 @@ class SetNotifySettings(
 
 class SetPublicUrl(Command[str], frozen=True, kw_only=True, tag="SetPublicUrl"):
     """Set the cluster's public URL without changing other settings."""
-
-    needs_level = 2
 
     url: str
 

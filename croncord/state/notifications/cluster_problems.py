@@ -37,8 +37,6 @@ def problem_of_node(state: ClusterState, kind: str, node: str) -> ClusterProblem
 class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="SetClusterProblem"):
     """Open, update or end a problem. An update notifies only if the stage has changed."""
 
-    needs_level = 6
-
     problem: ClusterProblem
     has_ended: bool = False
 

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import covered_keys, is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_outdated
@@ -96,7 +95,7 @@ def _unmet(state: ClusterState, job: Job, cause: Run, scope: str) -> Unmet:
         state=str(cause.state),
         reason=str(cause.reason or ""),
     )
-    if not state.has(Rule.OPEN_FAILURES) or job.spec.recovery == "any_success":
+    if job.spec.recovery == "any_success":
         return entry
     work = work_of_run(state, job, cause).key if cause.job_id == job.id else ""
     return replace(entry, business_date=cause.business_date, work=work)

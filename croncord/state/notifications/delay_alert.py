@@ -3,7 +3,6 @@
 
 from datetime import datetime
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.delay_alert import delayed_at
 from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.record import Run
@@ -14,7 +13,7 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
     """Count a finished run if the cluster delayed it."""
-    at = delayed_at(run) if state.has(Rule.DELAY_ALERTS) else None
+    at = delayed_at(run)
     if at is None or _waited_for_its_node(state, run):
         return
     before = state.cluster_delays
@@ -30,7 +29,7 @@ def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
 def _waited_for_its_node(state: ClusterState, run: Run) -> bool:
     """Whether the run's node came back after the run was due, as in a rolling restart."""
     node = state.nodes.get(run.node or "")
-    if node is None or run.started_at is None or not state.has(Rule.NODE_OUTAGES):
+    if node is None or run.started_at is None:
         return False
     return run.due_at < node.changed_at <= run.started_at
 

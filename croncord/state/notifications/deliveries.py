@@ -3,11 +3,9 @@
 
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.incidents import ends_incident, opens_incident
 from croncord.domain.notifications.model import (
@@ -67,8 +65,6 @@ def recent_attempts(state: ClusterState, channel: str) -> Sequence[datetime]:
 class SendReport(LeaderCommand[NotifySettings], frozen=True, kw_only=True, tag="SendReport"):
     """Queue the weekly report, unless it was already sent."""
 
-    needs_level = 2
-
     due: Instant
     text: str
 
@@ -76,11 +72,7 @@ class SendReport(LeaderCommand[NotifySettings], frozen=True, kw_only=True, tag="
         """Queue the weekly report for the configured email channels."""
         rule = state.notify_rule
         if rule.reported_at is None or self.due <= rule.reported_at:
-            return refuse(
-                "conflict",
-                "the weekly report was already sent or is turned off",
-                before="this report was sent, or nobody wishes it any more",
-            )
+            return refuse("conflict", "the weekly report was already sent or is turned off")
         notification = Notification(
             kind="report", at=self.at, detail=self.text[:_REPORT_CHARACTERS]
         )
@@ -123,17 +115,17 @@ class DeliveryResult(Part, frozen=True, kw_only=True):
     """Whether the destination responded, even with an error."""
     more: int = 0
     """The notification's `more` when it was sent. It may have grown since."""
-    left: Annotated[tuple[str, ...], since(2)] = ()
+    left: tuple[str, ...] = ()
     """Recipients that still need it after a partial delivery."""
-    refused: Annotated[str, since(2)] = ""
+    refused: str = ""
     """Recipients that were permanently rejected, with the reasons."""
-    answer: Annotated[str, since(2)] = ""
+    answer: str = ""
     """The destination's response on success."""
-    is_unconfirmed: Annotated[bool, since(4)] = False
+    is_unconfirmed: bool = False
     """Whether the failed attempt transmitted a complete email, which may have been delivered."""
-    is_unsent: Annotated[bool, since(7)] = False
+    is_unsent: bool = False
     """Whether the channel only got a message that counts it. `answer` says so."""
-    channel_saved_at: Annotated[Instant | None, since(7)] = None
+    channel_saved_at: Instant | None = None
     """With a success, the `updated_at` of the channel to which it was sent."""
 
 
@@ -143,7 +135,7 @@ class RecordDeliveries(
     """Record successful and failed delivery attempts. Finished deliveries do not change."""
 
     results: tuple[DeliveryResult, ...]
-    sent: Annotated[tuple[str, ...], since(4)] = ()
+    sent: tuple[str, ...] = ()
     """IDs of the deliveries whose email has been transmitted and awaits confirmation."""
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
@@ -182,7 +174,7 @@ def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAtt
     is_about_incident = opens_incident(notification) or ends_incident(notification)
     if state.channels[channel].kind in INCIDENT_TOOLS and not (attempt.error or is_about_incident):
         return  # it may not have been sent, so it proves nothing
-    if state.has(Rule.UNSENT_PROVES_NOTHING) and attempt.answer.startswith(NO_REQUEST):
+    if attempt.answer.startswith(NO_REQUEST):
         others = (it for it in state.deliveries.alerts(channel) if it.id != delivery.id)
         if any(it.tries for it in others):  # otherwise no retry could end the errors
             return
@@ -201,12 +193,10 @@ def _record(
         error=result.error[:ERROR_CHARACTERS],
         answer=result.answer[:ERROR_CHARACTERS],
     )
-    if state.has(Rule.PROBLEM_REPORTS):
-        _count_attempt(state, delivery, attempt)
-        if _may_have_arrived(result):  # an incident may be open, and then needs its end
-            note_received(state, delivery, command.at)
-    if state.has(Rule.ALERTS_FIRST):
-        _note_time(state, delivery.channel, result)
+    _count_attempt(state, delivery, attempt)
+    if _may_have_arrived(result):  # an incident may be open, and then needs its end
+        note_received(state, delivery, command.at)
+    _note_time(state, delivery.channel, result)
     refused = "; ".join(filter(None, (delivery.detail, result.refused)))
     tried = msgspec.structs.replace(
         delivery,
@@ -256,19 +246,16 @@ def _retry_failed(
     state: ClusterState, delivery: Delivery, result: DeliveryResult, at: datetime
 ) -> None:
     """Set the time of the next attempt, or drop a delivery that has failed for too long."""
-    has_enough_tries = delivery.tries >= TRIES_MIN or not state.has(Rule.DELIVERY_RETRIES)
+    has_enough_tries = delivery.tries >= TRIES_MIN
     if at - delivery.created_at > KEPT_FOR and has_enough_tries:
-        reason = reworded(
-            state.level, "delivery kept failing for 24 hours", before="nobody took it for 24 hours"
-        )
+        reason = "delivery kept failing for 24 hours"
         finish(state, delivery, at, dropped=reason)
         return
-    if state.has(Rule.DELIVERY_RETRIES) and not result.reached:
+    if not result.reached:
         # The leader backs off the whole channel. A per-delivery delay would let later ones overtake
         # this one.
         next_at = at
     else:
         next_at = next_try(at, delivery.tries, reached=result.reached)
-    if state.has(Rule.PROMPT_RETRIES):
-        next_at = min(next_at, at + PROMPT_RETRY)
+    next_at = min(next_at, at + PROMPT_RETRY)
     state.deliveries[delivery.id] = msgspec.structs.replace(delivery, next_at=next_at)

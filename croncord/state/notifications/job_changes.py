@@ -6,7 +6,6 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.deleted_job import DeletedJob, RunSummary
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import (
@@ -14,7 +13,6 @@ from croncord.domain.notifications.alert_rules import (
     with_alert,
 )
 from croncord.domain.notifications.lateness import (
-    has_new_ping_schedule,
     has_untimed_pause,
     timer_after_job_change,
     with_pause,
@@ -24,7 +22,6 @@ from croncord.domain.notifications.lateness import (
 from croncord.domain.notifications.model import AlertState
 from croncord.domain.notifications.routing import (
     alert_kind,
-    alert_state_after_job_change,
     kinds_of,
     without_unused_alerts,
 )
@@ -42,24 +39,19 @@ _NO_ALERTS = AlertState()
 def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
     """Update missed-run monitoring after a job was saved, paused or resumed."""
     before = state.watches.get(job.id, _NO_ALERTS)
-    if state.has(Rule.LATENESS_LASTS):
-        after = timer_after_job_change(job, old, without_unused_alerts(job, before), at)
-    else:
-        is_resumed = old is not None and old.spec.paused and not job.spec.paused
-        restarts = is_resumed or has_new_ping_schedule(job, old)
-        after = alert_state_after_job_change(job, before, at, resumed=restarts)
+    after = timer_after_job_change(job, old, without_unused_alerts(job, before), at)
     store_alert_state(state, job.id, before, after)
 
 
 def pause_timer(state: ClusterState, job: Job, at: datetime) -> None:
     """Stop the timer of a job that was paused automatically."""
-    if state.has(Rule.LATENESS_LASTS) and (before := state.watches.get(job.id)):
+    if before := state.watches.get(job.id):
         store_alert_state(state, job.id, before, with_pause(before, at))
 
 
 def end_lateness(state: ClusterState, job_id: str, at: datetime) -> None:
     """End the `late` alert of a job that is left to cron or systemd, whose runs nobody reports."""
-    if state.has(Rule.LATENESS_LASTS) and (before := state.watches.get(job_id)):
+    if before := state.watches.get(job_id):
         store_alert_state(state, job_id, before, with_restart(before, at))
 
 
@@ -69,9 +61,6 @@ def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     LATE_REPORTS.of(state).clear()
     for job_id, alert_state in [*state.watches.items()]:
-        if not state.has(Rule.LATENESS_LASTS):
-            _restart_below_level_7(state, job_id, alert_state, at)
-            continue
         # The successes since the backup may be unknown, so only known lateness is certain.
         restored = alert_state if alert_state.is_late else with_restart(alert_state, at)
         store_alert_state(state, job_id, alert_state, _without_runs(restored))
@@ -87,9 +76,6 @@ def restore_alert_state(
     """Continue the alert state of a deleted job. The time of its absence counts as a pause."""
     if summary.watch is None:
         return
-    if not state.has(Rule.LATENESS_LASTS):
-        _restart_below_level_7(state, job.id, summary.watch, at)
-        return
     alert_state = _without_runs(summary.watch)
     is_released = job.spec.paused and is_left_to_host(state, job.id)
     if is_released or has_untimed_pause(deleted.job, alert_state):
@@ -99,17 +85,6 @@ def restore_alert_state(
             alert_state = with_success(alert_state, job, run)
     alert_state = timer_after_job_change(job, deleted.job, with_pause(alert_state, deleted.at), at)
     store_alert_state(state, job.id, _NO_ALERTS, alert_state)
-
-
-def _restart_below_level_7(
-    state: ClusterState, job_id: str, alert_state: AlertState, at: datetime
-) -> None:
-    """Store an earlier alert state of a job, with timers that start now."""
-    since = at if alert_state.since is not None else None
-    fresh = msgspec.structs.replace(_without_runs(alert_state), since=since)
-    if state.has(Rule.PROBLEM_REPORTS):  # so that it alerts when the new timer expires
-        fresh = msgspec.structs.replace(fresh, is_late=False)
-    store_alert_state(state, job_id, state.watches.get(job_id, _NO_ALERTS), fresh)
 
 
 def reopen_alert(state: ClusterState, job: Job, failure: OpenFailure) -> None:

@@ -34,8 +34,6 @@ def _is_idle(last_use: datetime, now: datetime) -> bool:
 class KeepChannelsAlive(LeaderCommand[None], frozen=True, kw_only=True, tag="KeepChannelsAlive"):
     """Send a message to each Teams channel that is not known to have had a recent one."""
 
-    needs_level = 7
-
     def apply(self, state: ClusterState) -> Outcome[None]:
         uses, names = LAST_USES.of(state), teams_channels(state)
         for name in [it for it in uses if it not in names]:

@@ -44,8 +44,6 @@ def unreported_nodes(state: ClusterState) -> dict[str, Node]:
 class RaiseNodeAlert(LeaderCommand[None], frozen=True, kw_only=True, tag="RaiseNodeAlert"):
     """Open one alert for those of the nodes that are still missing and have none."""
 
-    needs_level = 5
-
     nodes: tuple[str, ...]
     jobs: tuple[str, ...] = ()
     """The names of the first jobs that no other node can run."""
@@ -76,8 +74,6 @@ class RaiseNodeAlert(LeaderCommand[None], frozen=True, kw_only=True, tag="RaiseN
 
 class RecoverNodes(LeaderCommand[None], frozen=True, kw_only=True, tag="RecoverNodes"):
     """Send one recovery for the nodes of an alert that are up again or were removed."""
-
-    needs_level = 5
 
     outage_id: str
 

@@ -4,7 +4,6 @@
 from datetime import datetime, timedelta
 from typing import Final
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState
 from croncord.domain.notifications.routing import late_since
@@ -20,12 +19,7 @@ def has_open_alert(state: ClusterState, job: Job, now: datetime) -> bool:
         return True
     if job.spec.must_end_by and (alert_state.missed_deadline or alert_state.deadlines):
         return True
-    if state.has(Rule.LISTED_ALERTS):
-        return bool(alert_state.trouble) and _has_listed_failure(state, job, now)
-    # Programs expect the alert about a finished run to last until a success.
-    return any(
-        it != "too_long" or job.id in state.failures.counts for it in alert_state.trouble.values()
-    )
+    return bool(alert_state.trouble) and _has_listed_failure(state, job, now)
 
 
 def _has_listed_failure(state: ClusterState, job: Job, now: datetime) -> bool:

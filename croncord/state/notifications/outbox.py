@@ -6,7 +6,6 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.notifications.incidents import (
     ENDED_BY,
@@ -37,7 +36,7 @@ class Mute(Value, frozen=True, kw_only=True):
     until: Instant | None = None
     note: str = ""
     withheld: Notification | None = None
-    """Below `Rule.DERIVED_ALERTS`, the job's last alert during the mute."""
+    """Unused, but a stored mute can have it."""
 
 
 MUTES = FeatureTable("mutes", Mute)
@@ -45,7 +44,7 @@ MUTES = FeatureTable("mutes", Mute)
 INCIDENTS = FeatureTable("incidents", Notification)
 """By channel and `incident_key`, the first alert, until the channel has received its end."""
 ALERTED = FeatureTable("alerted", Instant)
-"""By channel and problem key, when it last received the alert. Since `Rule.DERIVED_ALERTS`.
+"""By channel and problem key, when it last received the alert.
 
 Unlike `INCIDENTS`, it has only what is certain, each of a job's problems, and alerts without an end.
 """
@@ -58,7 +57,7 @@ def is_muted(state: ClusterState, job: Job) -> bool:
 
 
 def gets_changes(state: ClusterState, channel: str) -> bool:
-    return state.has(Rule.PROBLEM_REPORTS) and style_of(state.channels[channel]) == "changes"
+    return style_of(state.channels[channel]) == "changes"
 
 
 def route_event(
@@ -68,11 +67,7 @@ def route_event(
 
     `is_listed` is false for an alert that the list of open problems does not cover.
     """
-    mute = MUTES.of(state).get(job.id)
-    if mute is not None and notification.kind != "approval":  # it would expire unseen
-        is_alert = opens_incident(notification) and not notification.adoption
-        if is_alert and not state.has(Rule.DERIVED_ALERTS):
-            MUTES.of(state)[job.id] = msgspec.structs.replace(mute, withheld=notification)
+    if job.id in MUTES.of(state) and notification.kind != "approval":  # it would expire unseen
         for channel in channels_of(job, state.notify_rule):
             note_unsent(state, channel, notification)
         return []
@@ -103,7 +98,7 @@ def _divert_problem(
     if direct != names and opens_incident(notification):
         key = problem_key(notification)
         earlier = NEW_ALERTS.of(state).get(key)
-        if not _would_hide_backlog(state, notification, earlier):
+        if not _would_hide_backlog(notification, earlier):
             NEW_ALERTS.of(state)[key] = notification
         if notification.nominal_time is not None:
             note_missed_time(state, key, notification.nominal_time)
@@ -112,11 +107,9 @@ def _divert_problem(
     return direct
 
 
-def _would_hide_backlog(
-    state: ClusterState, alert: Notification, unseen: Notification | None
-) -> bool:
+def _would_hide_backlog(alert: Notification, unseen: Notification | None) -> bool:
     """Whether an alert would replace late failures, which the list of problems does not count."""
-    if unseen is None or not state.has(Rule.LATE_RESULTS):
+    if unseen is None:
         return False
     return is_late_failure(unseen) and not is_late_failure(alert)
 
@@ -145,7 +138,7 @@ def _post_shared(
 ) -> bool:
     """Let the missed runs of one minute share a delivery. Return false after its first attempt.
 
-    From feature level 4 on, `notify_result` merges the runs that it reports by their cause instead.
+    `notify_result` merges the runs that it reports by their cause instead.
     """
     key = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
     known = state.deliveries.get(key)
@@ -198,9 +191,7 @@ def post(
     if known is not None:
         return known
     delivery = Delivery(id=key, channel=channel, notice=notification, created_at=at, next_at=at)
-    if not state.has(Rule.ALERTS_FIRST):
-        _queue_below_level_7(state, delivery)
-    elif notification.kind != "output" or state.channels[channel].kind not in INCIDENT_TOOLS:
+    if notification.kind != "output" or state.channels[channel].kind not in INCIDENT_TOOLS:
         _queue(state, delivery)
     return delivery
 
@@ -216,15 +207,6 @@ def _queue(state: ClusterState, delivery: Delivery) -> None:
         finish(state, surplus, at, dropped=f"more than {PENDING_MAX} notifications were queued")
 
 
-def _queue_below_level_7(state: ClusterState, delivery: Delivery) -> None:
-    """Drop the oldest delivery of a full queue. A backlog is no problem at these feature levels."""
-    state.deliveries[delivery.id] = delivery
-    while len(state.deliveries) > PENDING_MAX:
-        oldest = state.deliveries[next(iter(state.deliveries))]
-        queued = reworded(state.level, "notifications were queued", before="notices were waiting")
-        finish(state, oldest, delivery.created_at, dropped=f"more than {PENDING_MAX} {queued}")
-
-
 def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: str = "") -> None:
     """Move a delivery from the queue to the bounded delivery history."""
     state.deliveries.pop(delivery.id, None)
@@ -238,13 +220,12 @@ def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: st
     )
     while len(state.delivered) > FINISHED_KEPT:
         del state.delivered[_first_to_forget(state)]
-    if state.has(Rule.ALERTS_FIRST):
-        update_backlog(state, delivery.channel, at)
+    update_backlog(state, delivery.channel, at)
 
 
 def _first_to_forget(state: ClusterState) -> str:
     """Leave half of the history to alerts. It still has every alert since its oldest entry."""
     history = state.delivered
-    if state.has(Rule.ALERTS_FIRST) and history.routine_count > FINISHED_KEPT // 2:
+    if history.routine_count > FINISHED_KEPT // 2:
         return history.least_important().id
     return next(iter(history))

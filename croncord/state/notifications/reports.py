@@ -5,9 +5,8 @@ The leader decides what to send, so those rules can change without a new feature
 """
 
 from collections.abc import Iterable
-from typing import Annotated, Literal
+from typing import Literal
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Value
 from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.state.adoptions.alerts import notified_job
@@ -51,7 +50,7 @@ class ProblemAcknowledgment(Value, frozen=True, kw_only=True):
     by: str
     at: Instant
     note: str = ""
-    until: Annotated[Instant | None, since(7)] = None
+    until: Instant | None = None
 
 
 REPORTED = FeatureTable("reported", Reported)
@@ -63,14 +62,12 @@ ACKNOWLEDGED = FeatureTable("acknowledged_problems", ProblemAcknowledgment)
 class AcknowledgeProblem(Command[None], frozen=True, kw_only=True, tag="AcknowledgeProblem"):
     """Acknowledge one occurrence of a problem, or undo that."""
 
-    needs_level = 6
-
     key: str
     occurrence: str
     job_id: str = ""
     note: str = ""
     undo: bool = False
-    until: Annotated[Instant | None, since(7)] = None
+    until: Instant | None = None
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         if self.undo:
@@ -136,8 +133,6 @@ class MissedAlert(Part, frozen=True, kw_only=True):
 class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="ReportProblems"):
     """Queue messages together with the record of them, so that a leader change loses none."""
 
-    needs_level = 6
-
     messages: tuple[ProblemMessage, ...] = ()
     reported: tuple[tuple[str, Reported | None], ...] = ()
     """Entries of `REPORTED`; None removes one."""
@@ -147,8 +142,8 @@ class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="Report
     """Entries of `NEW_ALERTS`, each with its time."""
     outdated: tuple[tuple[str, Instant], ...] = ()
     """Entries of `ACKNOWLEDGED`, each with its time."""
-    alerts: Annotated[tuple[MissedAlert, ...], since(7)] = ()
-    closed: Annotated[tuple[tuple[str, Instant], ...], since(7)] = ()
+    alerts: tuple[MissedAlert, ...] = ()
+    closed: tuple[tuple[str, Instant], ...] = ()
     """Entries of `ALERTED` whose problems have ended, each with its time."""
 
     def apply(self, state: ClusterState) -> Outcome[None]:

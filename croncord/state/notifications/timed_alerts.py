@@ -3,11 +3,9 @@
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import with_alert
 from croncord.domain.notifications.lateness import after_clock_return
@@ -76,13 +74,13 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     """IDs of jobs that have not succeeded within their expected interval."""
     too_long: tuple[str, ...] = ()
     """IDs of runs that exceed their job's duration threshold."""
-    deadlines: Annotated[tuple[Deadline, ...], since(2)] = ()
+    deadlines: tuple[Deadline, ...] = ()
     """Deadlines that active runs will probably miss. Below feature level 4, also the missed ones."""
-    unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
-    missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
+    unusual: tuple[UnusualRun, ...] = ()
+    missed_deadlines: tuple[MissedDeadline, ...] = ()
     """Deadlines that have passed without a success, whether or not a run is still active."""
-    ends_delay_alert: Annotated[bool, since(4)] = False
-    reported: Annotated[tuple[tuple[str, Instant | None], ...], since(6)] = ()
+    ends_delay_alert: bool = False
+    reported: tuple[tuple[str, Instant | None], ...] = ()
     """The jobs whose late reports have arrived, each with the last deadline that it missed."""
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
@@ -260,17 +258,13 @@ def _with_deadline_alerts(
     was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
     due = None if was_skipped else missed.due
     wanted = kinds_of(job, state.notify_rule)
-    alert_state = with_missed_deadline(state, alert_state, missed.at)
+    alert_state = with_missed_deadline(alert_state, missed.at)
     for scope in sorted(scopes or {""}):
         alert_state = with_alert(alert_state, scope, "too_long", due=due, wanted=wanted)
     return alert_state
 
 
-def with_missed_deadline(
-    state: ClusterState, alert_state: AlertState, deadline: datetime
-) -> AlertState:
-    if not state.has(Rule.PROBLEM_REPORTS):
-        return alert_state
+def with_missed_deadline(alert_state: AlertState, deadline: datetime) -> AlertState:
     known = alert_state.missed_deadline
     if known is not None and abs(deadline - known) < _NEW_DEADLINE_AFTER:
         return alert_state

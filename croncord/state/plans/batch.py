@@ -39,7 +39,6 @@ class JobBatch(Part, frozen=True, kw_only=True):
 
 
 class ApplyJobs(Command[dict[str, int]], frozen=True, kw_only=True, tag="ApplyJobs"):
-    needs_level = 4
     is_slow = True
 
     batch: JobBatch

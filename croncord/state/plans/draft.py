@@ -17,7 +17,7 @@ Step = PutJob | DeleteJob
 
 class _UnhashedJobs(Table[Job]):
     def __setitem__(self, key: str, value: Job) -> None:
-        self._sorted.hashes[key] = 0
+        self._digest.hashes[key] = 0
         self._entries[key] = value
 
 
@@ -29,12 +29,11 @@ class DraftState(ClusterState):
     """
 
     def __init__(self, real: ClusterState) -> None:
-        super().__init__()
+        super().__init__(level=real.level)
         self._real = real
         self._copied_names: set[str] = set()
         self.originals: dict[str, Job] = {}
         """The copied jobs by ID, as they were in the real state."""
-        self.level = real.level
         self.jobs = _UnhashedJobs(Job)
         # Steps only read these tables.
         self.calendars, self.secrets, self.channels = real.calendars, real.secrets, real.channels

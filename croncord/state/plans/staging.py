@@ -21,7 +21,6 @@ STAGED = FeatureTable("staged_parts", StagedPart)
 
 
 class StagePart(Command[None], frozen=True, kw_only=True, tag="StagePart"):
-    needs_level = 4
     is_audited = False
 
     part_id: str
@@ -36,7 +35,6 @@ class StagePart(Command[None], frozen=True, kw_only=True, tag="StagePart"):
 
 
 class DiscardParts(Command[None], frozen=True, kw_only=True, tag="DiscardParts"):
-    needs_level = 4
     is_audited = False
 
     part_ids: tuple[str, ...]

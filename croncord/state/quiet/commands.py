@@ -3,11 +3,9 @@
 
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Annotated
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.record import Run
@@ -17,7 +15,6 @@ from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.deleted_jobs import job_event
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import PauseJob
-from croncord.state.notifications.level_6_repeats import repeat_after_mute
 from croncord.state.notifications.outbox import MUTES, Mute
 from croncord.state.notifications.reports import (
     ACKNOWLEDGED,
@@ -31,8 +28,6 @@ from croncord.state.state import ClusterState, Outcome, StepReport, refuse
 class MuteJob(Command[Job], frozen=True, kw_only=True, tag="MuteJob"):
     """Mute or unmute a job. Muting again replaces the end time, and the note if it has one."""
 
-    needs_level = 6
-
     job_id: str
     muted: bool
     until: Instant | None = None
@@ -43,8 +38,7 @@ class MuteJob(Command[Job], frozen=True, kw_only=True, tag="MuteJob"):
         if job is None:
             return refuse("not_found", "no such job")
         if not self.muted:
-            if mute := MUTES.of(state).pop(job.id, None):
-                repeat_after_mute(state, job, self.at, mute.withheld)
+            MUTES.of(state).pop(job.id, None)
             return Outcome(job)
         old = MUTES.of(state).get(job.id) or Mute(by=self.by, at=self.at)
         MUTES.of(state)[job.id] = replace(
@@ -63,13 +57,11 @@ class MuteJob(Command[Job], frozen=True, kw_only=True, tag="MuteJob"):
 class EndQuiet(LeaderCommand[None], frozen=True, kw_only=True, tag="EndQuiet"):
     """Resume, unmute or unacknowledge as a user would, but only if the stored end time has passed."""
 
-    needs_level = 6
-
     pauses: tuple[str, ...] = ()
     """Job IDs, or `CLUSTER`."""
     mutes: tuple[str, ...] = ()
-    failures: Annotated[tuple[str, ...], since(7)] = ()
-    problems: Annotated[tuple[str, ...], since(7)] = ()
+    failures: tuple[str, ...] = ()
+    problems: tuple[str, ...] = ()
     """The keys of acknowledged failures, and of other acknowledged problems."""
 
     def apply(self, state: ClusterState) -> Outcome[None]:

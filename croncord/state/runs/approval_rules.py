@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval import Request, Review
 from croncord.domain.runs.gates import gates_of
@@ -26,8 +25,6 @@ APPROVAL_TIME: Final = timedelta(hours=24)
 
 def as_requested(state: ClusterState, run: Run, by: str) -> Run:
     """Return a run that passes on a new request of a user or token, without earlier approvals."""
-    if not state.has(Rule.APPROVAL_PER_REQUEST):
-        return run
     request = Request(by=by, owners=owners_of(state, by))
     return replace(run, inherited=replace(run.inherited, request=request))
 

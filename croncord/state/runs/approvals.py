@@ -6,7 +6,6 @@ from typing import Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Approval, Run
 from croncord.state.audit import run_audit
@@ -19,8 +18,6 @@ from croncord.state.state import ClusterState, Outcome, refuse
 class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApproval"):
     """Approve or reject a waiting run, together with all runs from the same request."""
 
-    needs_level = 2
-
     run_id: str
     is_approved: bool
     note: str = ""
@@ -29,11 +26,7 @@ class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApprova
         """Approve the run or end it as skipped; the value is the run. Idempotent."""
         run = state.run(self.run_id)
         if run is None or run.approval is None:
-            return refuse(
-                "conflict",
-                "the run is not waiting for approval",
-                before="the run waits for no approval",
-            )
+            return refuse("conflict", "the run is not waiting for approval")
         is_repeated = bool(run.approval.by) if self.is_approved else run.reason is Reason.REFUSED
         if is_repeated:
             return Outcome(run)
@@ -52,12 +45,8 @@ class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApprova
         if not run.awaits_approval:
             return _refuse_decided(run, approval)
         if self.at >= approval.until:
-            return refuse(
-                "conflict",
-                "the approval request has expired; start the run again",
-                before="the run has waited too long: start it again",
-            )
-        is_own = state.has(Rule.APPROVAL_PER_REQUEST) and is_own_request(state, run, self.by)
+            return refuse("conflict", "the approval request has expired; start the run again")
+        is_own = is_own_request(state, run, self.by)
         if self.is_approved and (is_own or self.by == approval.asked_by):
             return _refuse_own(self.by, approval.asked_by)
         return None
@@ -94,30 +83,22 @@ def _runs_of_request(state: ClusterState, run: Run) -> list[Run]:
         for it in state.runs_of_job(run.job_id)
         if it.awaits_approval and (it.flow_id, it.decided_at, it.by) == request
     ]
-    if not state.has(Rule.APPROVAL_PER_REQUEST):
-        return runs
     return [it for it in runs if _inputs(it) == _inputs(run)]
 
 
 def _refuse_decided(run: Run, approval: Approval) -> Outcome[Never]:
     if approval.by:
-        word = old_word = "approved"
+        word = "approved"
     elif run.reason is Reason.REFUSED:
-        word, old_word = "rejected", "refused"
+        word = "rejected"
     else:
-        word = old_word = str(run.state)
-    return refuse(
-        "conflict", f"the run was already {word}", before=f"the run was {old_word} already"
-    )
+        word = str(run.state)
+    return refuse("conflict", f"the run was already {word}")
 
 
 def _refuse_own(approver: str, requester: str) -> Outcome[Never]:
     if approver == requester:
-        return refuse(
-            "forbidden",
-            "you cannot approve a run that you started; ask another user",
-            before="who started a run cannot approve it: somebody else has to",
-        )
+        return refuse("forbidden", "you cannot approve a run that you started; ask another user")
     return refuse(
         "forbidden",
         f"you cannot approve this run: {approver} and {requester} count as the same person, "

@@ -3,11 +3,10 @@
 
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated, Never
+from typing import Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -35,9 +34,9 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
     job_id: str
     backfill_id: str
     ticks: tuple[Instant, ...]
-    environments: Annotated[tuple[dict[str, str], ...], since(2)] = ()
+    environments: tuple[dict[str, str], ...] = ()
     """For each scheduled time, the parameter values that its schedule sets."""
-    business_dates: Annotated[tuple[date, ...], since(4)] = ()
+    business_dates: tuple[date, ...] = ()
     max_parallel: int = 1
     fire_dependents: bool = False
 
@@ -57,13 +56,11 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
         waiting = len({run.group or run.id for run in state.runs_of_job(job.id) if run.backfill})
         if len(ticks) + waiting > TICKS_MAX or self.max_parallel < 1:
             return refuse(
-                "conflict",
-                f"a job can have at most {TICKS_MAX} queued or running backfill runs",
-                before=f"a job may have {TICKS_MAX} runs of backfills that wait or run",
+                "conflict", f"a job can have at most {TICKS_MAX} queued or running backfill runs"
             )
         given = dict(zip(self.ticks, self.environments, strict=False))
         dates = dict(zip(self.ticks, self.business_dates, strict=False))
-        if ticks and state.has(Rule.OPEN_FAILURES):
+        if ticks:
             result = BackfillResult(first=min(ticks), last=max(ticks))
             add_backfill(state, backfill_key(job.id, self.backfill_id), result)
         rows: list[Run] = []
@@ -95,7 +92,7 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         ticks = self.ticks
         ends = f" from {iso_utc(ticks[0])} to {iso_utc(ticks[-1])}" if ticks else ""
-        unit = reworded(state.level, "scheduled times", before="ticks")
+        unit = "scheduled times"
         return job_audit(state, self.job_id, "job.backfill", f"{len(ticks)} {unit}{ends}")
 
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
@@ -113,9 +110,7 @@ def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list
 def _refuse_unapproved(job: Job) -> Outcome[Never] | None:
     if job.spec.approver != "none" and GATES[Source.BACKFILL].approval == "refused":
         return refuse(
-            "conflict",
-            "a job that requires approval cannot be backfilled; start each run manually",
-            before="each run of the job needs an approval: start them one by one",
+            "conflict", "a job that requires approval cannot be backfilled; start each run manually"
         )
     return None
 
@@ -126,7 +121,7 @@ class CancelBackfill(Command[int], frozen=True, kw_only=True, tag="CancelBackfil
     job_id: str
     backfill_id: str
     kill: bool = False
-    spared_jobs: Annotated[tuple[str, ...], since(7)] = ()
+    spared_jobs: tuple[str, ...] = ()
     """IDs of the downstream jobs whose running runs continue despite `kill`."""
 
     def apply(self, state: ClusterState) -> Outcome[int]:

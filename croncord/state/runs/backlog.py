@@ -8,7 +8,7 @@ what has happened to the job by then.
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -161,8 +161,6 @@ def _keep(state: ClusterState, series: Series, times: Sequence[datetime]) -> Non
 
 class RecordBacklog(LeaderCommand[None], frozen=True, kw_only=True, tag="RecordBacklog"):
     """Move up to `limit` records from the backlog to the run history, or those of one time."""
-
-    needs_level: ClassVar[int] = 6
 
     limit: int
 

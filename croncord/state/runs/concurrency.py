@@ -3,7 +3,6 @@
 
 from collections.abc import Callable, Iterable
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
@@ -48,8 +47,7 @@ def blocking_run(state: ClusterState, job: Job, run_id: str, target: str) -> str
     if job.spec.overlap == "allow":
         return ""
     assigned = [other.id for other in overlapping_with_node(state, job, run_id, target)]
-    if state.has(Rule.SORTED_BLOCKERS):
-        assigned.sort()  # the index order differs on a node that restored a snapshot
+    assigned.sort()  # the index order differs on a node that restored a snapshot
     return next(iter(assigned), "")
 
 

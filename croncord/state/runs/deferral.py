@@ -4,8 +4,7 @@
 This happens with the result because the state does not keep the times of every finished run.
 """
 
-from croncord.domain.feature_level import Rule
-from croncord.domain.runs.deferral import ScriptTime, script_time, skip_for, true_cause
+from croncord.domain.runs.deferral import script_time, skip_for, true_cause
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.state.command import Command
@@ -18,28 +17,20 @@ def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[R
     """Skip the deferred runs that overlapped a finished attempt. Return their final records."""
     if ended.job_id not in state.deferred or ended.backfill or ended.id not in state.open_runs:
         return []
-    job, script = state.job_version(ended.job_id, ended.job_version), _script_time(state, ended)
+    job, script = state.job_version(ended.job_id, ended.job_version), script_time(ended)
     if job is None or script is None:
         return []
     others = overlapping_runs(state, job, ended.id, ended.target)
     rows: list[Run] = []
     for run in state.in_order(it for it in others if it.waits_deferred):
-        if state.has(Rule.OVERLAP_BY_OWN_SCOPE) and not _waits_for(state, run, ended):
+        if not _waits_for(state, run, ended):
             continue
-        skip = skip_for(run.nominal_time, ended, job, script, command.at, level=state.level)
+        skip = skip_for(run.nominal_time, ended, job, script, command.at)
         if skip is not None and run.id in state.open_runs:
             skip = true_cause(skip, [run])
             skipped = not_launched(run, skip.state, skip.reason, command, skip.detail)
             rows += end_run(state, skipped, command)
     return rows
-
-
-def _script_time(state: ClusterState, ended: Run) -> ScriptTime | None:
-    if state.has(Rule.LOST_RUNS_LACK_DURATION):
-        return script_time(ended)
-    if ended.started_at is None or ended.finished_at is None:
-        return None
-    return ScriptTime(ended.started_at, ended.finished_at - ended.started_at)
 
 
 def _waits_for(state: ClusterState, run: Run, earlier: Run) -> bool:

@@ -2,11 +2,9 @@
 """Releases delayed manual runs when their start time arrives."""
 
 from collections.abc import Iterable
-from typing import ClassVar
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -30,8 +28,6 @@ class BeginLaterRuns(
 ):
     """Release delayed manual runs whose start time has arrived."""
 
-    needs_level: ClassVar[int] = 2
-
     run_ids: tuple[str, ...]
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
@@ -52,25 +48,22 @@ class BeginLaterRuns(
 
 def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:
     """Return the run records, active or finished, that a delayed run becomes."""
-    must_ask = state.has(Rule.APPROVAL_PER_REQUEST) and needs_approval(job, run)
+    must_ask = needs_approval(job, run)
     defined = job if must_ask else _approved_version(state, job, run)
     fresh = _as_of_now(state, defined, run)
     if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
         return [not_launched(fresh, RunState.SKIPPED, reason, command)]
-    if state.has(Rule.PERMISSION_WHEN_DUE):
-        cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
-        if cause := cause or lost_variables(state, defined, run):
-            return [
-                not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)
-            ]
-        if names := _removed_parameters(state, defined, run):
-            detail = (
-                f"invalid parameters: the job no longer has {', '.join(names)}. "
-                "The job changed after the run was requested. Request the run again."
-            )
-            # A failed run would start the failure handlers, although the request has no approval.
-            end = RunState.SKIPPED if must_ask else RunState.FAILED
-            return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
+    cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
+    if cause := cause or lost_variables(state, defined, run):
+        return [not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)]
+    if names := _removed_parameters(state, defined, run):
+        detail = (
+            f"invalid parameters: the job no longer has {', '.join(names)}. "
+            "The job changed after the run was requested. Request the run again."
+        )
+        # A failed run would start the failure handlers, although the request has no approval.
+        end = RunState.SKIPPED if must_ask else RunState.FAILED
+        return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
     if must_ask:
         fresh = ask_for_approval(state, job, fresh, run.by, command.at)
     return [_ended_now(each, command) for each in fan_out(state, defined, fresh)]
@@ -105,7 +98,7 @@ def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
     user and nodes, or if the job now has a user for which the requester could not set them.
     """
     requested = (state.job_version(job.id, run.job_version) or job).spec
-    if requested.user != job.spec.user and state.has(Rule.VARIABLES_KEEP_USER):
+    if requested.user != job.spec.user:
         # What that version offered was meant for its own user.
         names = ungranted_variables(state, run, job.spec)
     else:

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import AUTO_PAUSE_ACTOR, Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -156,7 +155,7 @@ def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> li
     From feature level 2 on, active runs are stored first, so that joins see them as active.
     """
     rows: list[Run] = []
-    for run in sorted(runs, key=lambda run: state.has(Rule.ACTIVE_RUNS_FIRST) and not run.is_open):
+    for run in sorted(runs, key=lambda run: not run.is_open):
         if run.is_open:
             state.put_run(run)
         else:
@@ -217,8 +216,7 @@ def apply_job_pause(state: ClusterState, job: Job, command: Command) -> list[Run
 
 def _follow_pause(state: ClusterState, job: Job, command: Command) -> list[Run]:
     runs = [run for run in state.runs_of_job(job.id) if gates_of(run).job_pause == "stops"]
-    if state.has(Rule.PAUSES_HOLD):
-        runs = follow_pauses(state, runs, command.at)
+    runs = follow_pauses(state, runs, command.at)
     return runs if job.spec.paused else []
 
 

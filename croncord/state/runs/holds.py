@@ -11,7 +11,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.gates import gates_of, stopping_pause
@@ -84,7 +83,7 @@ def follows_edits(run: Run) -> bool:
 
 def runs_to_update(state: ClusterState, old: Job | None, spec: JobSpec) -> list[str]:
     """Return the IDs of the runs that an edit affects, because a pause holds or will hold them."""
-    if old is None or not state.has(Rule.PAUSES_HOLD):
+    if old is None:
         return []
     edited = replace(old, spec=spec)
     is_same = replace(spec, paused=old.spec.paused) == old.spec
@@ -121,8 +120,6 @@ class Hold(Part, frozen=True, kw_only=True):
 
 class HoldRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="HoldRuns"):
     """Hold or release unclaimed runs. A pause takes precedence."""
-
-    needs_level = 5
 
     holds: tuple[Hold, ...]
 

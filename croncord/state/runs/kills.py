@@ -5,7 +5,6 @@ from collections.abc import Iterable
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import KnownReason, Reason, RunState
 from croncord.domain.runs.record import Kill, Run
@@ -32,9 +31,7 @@ class RequestKill(Command[Run], frozen=True, kw_only=True, tag="RequestKill"):
         """
         run = state.open_runs.get(self.run_id) or may_still_run(state, self.run_id)
         if run is None:
-            return refuse(
-                "conflict", "the run has already finished", before="the run has ended already"
-            )
+            return refuse("conflict", "the run has already finished")
         if run.is_unreported:
             return refuse("unreported", f"{run.delegated_to} has not reported the run")
         if run.kill is not None:
@@ -42,7 +39,7 @@ class RequestKill(Command[Run], frozen=True, kw_only=True, tag="RequestKill"):
         return self._kill(state, run)
 
     def _kill(self, state: ClusterState, run: Run) -> Outcome[Run]:
-        if state.has(Rule.CANCEL_REFUSES_APPROVAL) and run.awaits_approval:
+        if run.awaits_approval:
             detail = "the run was canceled before it was approved"
             row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, self, detail)
             return Outcome(row, rows=tuple(end_run(state, row, self)))
@@ -124,11 +121,7 @@ class ReportKill(Command[Run], frozen=True, kw_only=True, tag="ReportKill"):
         """Record when the node sent the first signal."""
         run = state.open_runs.get(self.run_id)
         if run is None or run.node != self.node or run.attempt != self.attempt:
-            return refuse(
-                "conflict",
-                "the run is not assigned to this node",
-                before="the run is not in this node's hands",
-            )
+            return refuse("conflict", "the run is not assigned to this node")
         if run.kill is None or run.kill.signalled_at is not None:
             return Outcome(run)
         kill = msgspec.structs.replace(run.kill, signalled_at=self.signalled_at)

@@ -4,11 +4,10 @@
 import json
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated, Final, Never
+from typing import Final, Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, Trigger
@@ -49,17 +48,17 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
     node: str = ""
     idempotency_key: str = ""
     fire_dependents: bool = True
-    secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
-    address_id: Annotated[str, since(2)] = ""
+    secrets: tuple[GivenSecret, ...] = ()
+    address_id: str = ""
     """ID of the webhook that triggered the run."""
-    run_at: Annotated[Instant | None, since(2)] = None
+    run_at: Instant | None = None
     """Requested start time of a delayed run."""
-    given: Annotated[InputFiles | None, since(2)] = None
-    request_digest: Annotated[str, since(4)] = ""
+    given: InputFiles | None = None
+    request_digest: str = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
-    business_date: Annotated[date | None, since(4)] = None
-    is_date_given: Annotated[bool, since(5)] = False
-    is_released: Annotated[bool, since(4)] = False
+    business_date: date | None = None
+    is_date_given: bool = False
+    is_released: bool = False
     """Do not wait for the job's `wait_for` conditions."""
 
     def apply(self, state: ClusterState) -> Outcome[Run | str]:
@@ -72,9 +71,7 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
             return refuse("not_found", "no such job")
         through = self.address_id
         if through and not use_job_address(state, job.id, through, used_at=self.at):
-            return refuse(
-                "not_found", "the webhook was revoked", before="the address was withdrawn"
-            )
+            return refuse("not_found", "the webhook was revoked")
         key = f"{self.job_id}/{self.idempotency_key}"
         if (repeated := _repeated(state, self, key)) is not None:
             return repeated
@@ -107,15 +104,13 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
         return Outcome(runs[0], rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        given = (*self.environment, *(secret.name for secret in self.secrets))
-        names = ", ".join(sorted(given))
         parts = [f"run {self.run_id}", f"on {self.node}" if self.node else ""]
         parts.append(f"at {iso_utc(self.run_at)}" if self.run_at else "")
         if self.business_date not in (None, (self.run_at or self.at).date()):
             parts.append(f"for {self.business_date}")
         parts.append("without wait_for" if self.is_released else "")
         inputs = describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
-        parts.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
+        parts.append(inputs)
         return job_audit(state, self.job_id, "job.run", "; ".join(filter(None, parts)))
 
     def affected_run_ids(self) -> Iterable[str]:
@@ -141,15 +136,9 @@ def refuse_request(
     """Reject a request whose run could not start, so that the caller gets the error."""
     if run.is_later and is_delayed_limit_reached(state, job):
         return refuse(
-            "conflict",
-            "the job has too many runs queued for a later time; cancel some first",
-            before="too many runs of the job wait for their time: take some back",
+            "conflict", "the job has too many runs queued for a later time; cancel some first"
         )
-    if (
-        state.has(Rule.PERMISSION_WHEN_DUE)
-        and run.is_later
-        and has_expired(find_account(state, run.by), run.due_at)
-    ):
+    if run.is_later and has_expired(find_account(state, run.by), run.due_at):
         return refuse(
             "conflict",
             f"{run.by} expires before the run is due; use a token that is still valid then",

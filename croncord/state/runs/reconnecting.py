@@ -11,7 +11,6 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
@@ -44,7 +43,6 @@ def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> R
 class ReconnectRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="ReconnectRuns"):
     """Report attempts that were marked lost but are still running on a reconnected node."""
 
-    needs_level = 2
     is_audited = False
 
     node: str
@@ -90,7 +88,7 @@ def reopen(state: ClusterState, lost: Run, at: datetime) -> None:
 
 def is_owed_retry(state: ClusterState, ended: Run) -> bool:
     """Check whether a lost run's late result calls for a retry that no other run has replaced."""
-    if not state.has(Rule.LATE_RETRIES) or ended.id not in state.lost:
+    if ended.id not in state.lost:
         return False
     if next_attempt_in(state, ended) is None:
         return False
@@ -116,13 +114,12 @@ def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
     before = run.reconnected
     had_ended = run.id in state.lost or (before is not None and before.had_ended)
     note = Reconnected(lost_at=run.finished_at or at, at=at, had_ended=had_ended)
-    if state.has(Rule.RECONNECTED_ATTEMPTS):
-        note = msgspec.structs.replace(note, attempt=run.attempt)
+    note = msgspec.structs.replace(note, attempt=run.attempt)
     return msgspec.structs.replace(run, reconnected=note)
 
 
 def may_still_run(state: ClusterState, run_id: str) -> Run | None:
     """Return a lost run whose script may still be running on an unreachable node."""
-    run = state.lost.get(run_id) if state.has(Rule.LOST_RUNS_RECONNECT) else None
+    run = state.lost.get(run_id)
     is_away = run is not None and run.reason is Reason.NODE_DOWN and run.node in state.nodes
     return run if is_away else None

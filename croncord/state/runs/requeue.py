@@ -26,8 +26,6 @@ class Requeue(Part, frozen=True, kw_only=True):
 class RequeueRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="RequeueRuns"):
     """Take unclaimed runs off their nodes, which frees their locks, and set their job version."""
 
-    needs_level = 6
-
     runs: tuple[Requeue, ...]
 
     def apply(self, state: ClusterState) -> Outcome[None]:

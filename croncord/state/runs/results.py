@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, since
+from croncord.domain.feature_level import since
 from croncord.domain.model import ExitCodes, Instant
 from croncord.domain.runs.exit_codes import as_nothing_after_failure, with_meaning
 from croncord.domain.runs.lifecycle import (
@@ -82,12 +82,12 @@ class RunResult(Part, frozen=True, kw_only=True):
     signalled_at: Instant | None = None
     survivors: tuple[int, ...] = ()
     messages: Messages = Messages()
-    files: Annotated[RunFiles, since(2)] = NO_FILES
-    image_digest: Annotated[str, since(4)] = ""
-    kill_proof: Annotated[Literal["tree", "runtime", "none"], since(4)] = "tree"
-    error: Annotated[str, since(5)] = ""
-    execution: Annotated[Execution | None, since(5)] = None
-    has_failure_text: Annotated[bool, since(7)] = False
+    files: RunFiles = NO_FILES
+    image_digest: str = ""
+    kill_proof: Literal["tree", "runtime", "none"] = "tree"
+    error: str = ""
+    execution: Execution | None = None
+    has_failure_text: bool = False
     """Whether `error` is a line with one of the job's `fail_on_text`.
 
     The first such line is the error even with a failing exit code, so an acknowledgment lasts while
@@ -113,7 +113,7 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             state_after = move(run.state, _END_EVENTS[result.state])
             if state_after is None:
                 continue
-            if state.has(Rule.NODES_SKIP_RUNS) and _is_declined(run, result):
+            if _is_declined(run, result):
                 rows += self._skip_declined(state, run, result)
             else:
                 rows += self._finish(state, run, result, state_after)
@@ -140,16 +140,14 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
         """End the attempt, and then retry or end its run. Return the records that became final."""
         by = self.by or f"node:{self.node}"
         is_from_node = by.startswith("node:")  # otherwise a user resolves a lost run
-        if is_from_node and run.state is RunState.LOST and state.has(Rule.LOST_RUNS_RECONNECT):
+        if is_from_node and run.state is RunState.LOST:
             run = as_reconnected(state, run, self.at)
-        # Only the node's word confirms a kill or earns a late retry. Below feature level 4, any did.
-        is_trusted = is_from_node or not state.has(Rule.NODES_CONFIRM_KILLS)
-        kill = _kill_after(run, result) if is_trusted else run.kill
+        # Only the node's word confirms a kill or earns a late retry.
+        kill = _kill_after(run, result) if is_from_node else run.kill
         ended = _judged(state, _with_result(run, result, state_after, by, kill), result, self.at)
         ended = _with_added_replicas(state, ended)
-        if state.has(Rule.ATTEMPT_DETAILS):
-            ended = msgspec.structs.replace(ended, error=_error(ended, result))
-        if is_trusted and is_owed_retry(state, ended):
+        ended = msgspec.structs.replace(ended, error=_error(ended, result))
+        if is_from_node and is_owed_retry(state, ended):
             reopen(state, run, self.at)  # a lost run's node reports a failure, which is retried
         rows = skip_overlapped(state, ended, self)
         # The retry delay counts from the node's time, unless that is off by a day or more.
@@ -186,7 +184,7 @@ def _judged(state: ClusterState, ended: Run, result: RunResult, at: datetime) ->
     ended = with_checked_items(state, ended)
     if ended.had_no_work and _follows_failure(state, ended, at):
         ended = as_nothing_after_failure(ended)
-    return with_wait_warning(state, ended)
+    return with_wait_warning(ended)
 
 
 def _with_added_replicas(state: ClusterState, run: Run) -> Run:
@@ -206,8 +204,6 @@ def exit_codes_of(state: ClusterState, run: Run) -> ExitCodes:
 
 def _follows_failure(state: ClusterState, run: Run, at: datetime) -> bool:
     """Whether the script broke in an earlier attempt at this work, and may have taken the input."""
-    if not state.has(Rule.NOTHING_REPAIRS_NOTHING):
-        return False
     failures = repeated_failures(state, run, at)
     earlier: list[HasStatus] = [*run.attempts, *(it.run for it in failures)]
     return any(status(it).broke != "no" and it.reason != Reason.START_FAILED for it in earlier)
@@ -290,7 +286,7 @@ class Conclusion(Part, frozen=True, kw_only=True):
     state: RunState
     reason: KnownReason
     detail: str = ""
-    is_outdated: Annotated[bool, since(6)] = False
+    is_outdated: bool = False
     """An edit ends the run, so its failure must not pause the job that was just repaired."""
 
 

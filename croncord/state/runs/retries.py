@@ -6,7 +6,6 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.delays import retry_delay_seconds
 from croncord.domain.runs.exit_codes import forbids_retry
@@ -46,12 +45,8 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
         "state": RunState.PENDING,
         "due_at": at + timedelta(seconds=delay_seconds),
         "attempt": run.attempt + 1,
-        "attempts": (*run.attempts, _archived(state, run)),
+        "attempts": (*run.attempts, _archived(run)),
     }
-    if not state.has(Rule.RETRY_RESETS_LOG):
-        fields["log"] = run.log
-    if not state.has(Rule.ATTEMPT_DETAILS):
-        fields |= _values(run, _DETAILS)
     state.lost.pop(run.id, None)
     run = msgspec.structs.replace(run, **fields)
     if pause := pause_of(state, run):
@@ -60,11 +55,10 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
     return True
 
 
-def _archived(state: ClusterState, run: Run) -> Attempt:
+def _archived(run: Run) -> Attempt:
     fields = _values(run, _ARCHIVED)
     fields["node"] = run.node or ""
-    if state.has(Rule.ATTEMPT_DETAILS):
-        fields["details"] = AttemptDetails(**_values(run, _DETAILS))
+    fields["details"] = AttemptDetails(**_values(run, _DETAILS))
     return Attempt(number=run.attempt, **fields)
 
 
@@ -106,4 +100,4 @@ def _may_try_again(state: ClusterState, job: Job, run: Run) -> bool:
     """Check that no pause applies to the retry, or that the pause can hold it."""
     if pause_of(state, run) is None:
         return True
-    return state.has(Rule.PAUSES_HOLD) and not fields_in_conflict(state, run, job.spec)
+    return not fields_in_conflict(state, run, job.spec)

@@ -4,11 +4,10 @@
 from collections.abc import Container, Iterable, Mapping, Sequence
 from datetime import date, datetime
 from itertools import groupby
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.runs.gates import GATES, Source, stopping_pause
@@ -48,12 +47,12 @@ class Decision(Part, frozen=True, kw_only=True):
     shard_count: int = 1
     detail: str = ""
     """The leader's explanation of the decision."""
-    environment: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012  # as above
+    environment: dict[str, str] = {}  # noqa: RUF012  # as above
     """Parameter values set by the schedule that triggered the run."""
-    is_deferred: Annotated[bool, since(4)] = False
+    is_deferred: bool = False
     """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
-    business_date: Annotated[date | None, since(4)] = None
-    earlier: Annotated[tuple[TimeRange, ...], since(6)] = ()
+    business_date: date | None = None
+    earlier: tuple[TimeRange, ...] = ()
     """Earlier times that are missed or skipped likewise; see `croncord.state.runs.backlog`."""
 
 
@@ -68,7 +67,7 @@ class JobDecisions(Part, frozen=True, kw_only=True):
     due: Instant
     next_due: Instant | None
     decisions: tuple[Decision, ...]
-    calendar_revision: Annotated[int, since(4)] = 0
+    calendar_revision: int = 0
     """Of the business calendars from which `next_due` was computed."""
 
 
@@ -106,15 +105,15 @@ class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     ) -> list[Run]:
         """Create the runs of one job's decisions. Return the records that became final."""
         decisions, first_ids, rows = self._record_delegated(state, job, decisions)
-        if state.has(Rule.ACTIVE_RUNS_FIRST):  # as in `store_runs`
-            decisions = sorted(decisions, key=lambda it: it.state is not RunState.PENDING)
+        # Active runs first, as in `store_runs`.
+        decisions = sorted(decisions, key=lambda it: it.state is not RunState.PENDING)
         for decision in decisions:
             first_id = first_ids.setdefault(decision.nominal_time, decision.run_id)
             if state.has_row(job.id, decision.run_id):
                 continue
             row = _decided_row(state, job, decision, self)
             row = as_first_step(state, job, row, decision.environment)
-            if first_id != row.id and state.has(Rule.WORKFLOW_IDS):
+            if first_id != row.id:
                 row = msgspec.structs.replace(row, flow=first_id)
             if row.is_open:
                 rows += self._store_pending(state, job, row)
@@ -212,8 +211,6 @@ class CatchUp(Part, frozen=True, kw_only=True):
 class DecideCatchUps(LeaderCommand[None], frozen=True, kw_only=True, tag="DecideCatchUps"):
     """Replace each job's entry in `MISSED_TIMES` by at most one run."""
 
-    needs_level = 6
-
     jobs: tuple[CatchUp, ...]
 
     def apply(self, state: ClusterState) -> Outcome[None]:
@@ -300,9 +297,7 @@ def _kept_in_queue(state: ClusterState, job: Job, run: Run, node: str) -> Run | 
     if not state.has_room(node, run.id):
         return msgspec.structs.replace(run, reason=Reason.NO_CAPACITY)
     if other := blocking_run(state, job, run.id, run.target):
-        detail = reworded(
-            state.level, f"run {other} was still active", before=f"run {other} was in hand"
-        )
+        detail = f"run {other} was still active"
         return msgspec.structs.replace(run, detail=detail)
     return None
 
@@ -341,7 +336,7 @@ class Assignment(Part, frozen=True, kw_only=True):
     attempt: int
     node: str
     replicas: tuple[str, ...] = ()
-    business_date: Annotated[date | None, since(4)] = None
+    business_date: date | None = None
     """For a run that was created without one, such as by a node that joins or boots."""
 
 

@@ -6,7 +6,6 @@ from typing import Never
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import expected_nodes, job_exclusions, may_run
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.node_model import Node
@@ -85,7 +84,7 @@ def is_delayed_limit_reached(state: ClusterState, job: Job) -> bool:
 
 def is_queue_full(state: ClusterState, job: Job) -> bool:
     """Whether the job can take no more runs."""
-    return state.has(Rule.QUEUE_LIMITS) and state.count_runs(job.id) >= QUEUE_MAX
+    return state.count_runs(job.id) >= QUEUE_MAX
 
 
 def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) -> bool:
@@ -93,11 +92,7 @@ def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) 
 
     The runs of an every-node job count once. A backfill has its own limit.
     """
-    if (
-        not state.has(Rule.QUEUE_LIMITS)
-        or run.inherited.is_backfill
-        or not needs_approval(job, run)
-    ):
+    if run.inherited.is_backfill or not needs_approval(job, run):
         return False
     waiting = (it for it in state.runs_of_job(job.id) if it.awaits_approval and it.by == by)
     return len({(it.flow_id, it.decided_at) for it in waiting}) >= APPROVALS_MAX
@@ -121,7 +116,7 @@ def admit(
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         is_held = pause is Reason.CLUSTER_PAUSED and gates.cluster_pause == "holds"
-        if not (is_held or precedes_pause) or not state.has(Rule.PAUSES_HOLD):
+        if not (is_held or precedes_pause):
             return [skipped(run, pause)]
         run = held(run, pause)
     if ended := _without_items(job, run, listed):
@@ -220,7 +215,7 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
             row = msgspec.structs.replace(
                 row,
                 id=run_id(job.id, run.nominal_time, f"every_node:{run.id}", node.name),
-                flow=run.flow_id if state.has(Rule.WORKFLOW_IDS) else run.flow,
+                flow=run.flow_id,
             )
         rows.append(_missed_if_unavailable(state, job, row, node))
     return rows
@@ -230,7 +225,7 @@ def _without_nodes(state: ClusterState, job: Job, run: Run) -> Run:
     """Return the only record of an every-node job that no node can run."""
     detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
     run = msgspec.structs.replace(run, detail=detail)
-    if run.awaits_approval and state.has(Rule.MISSED_RUN_ALERTS):
+    if run.awaits_approval:
         # A missed run would start the failure handlers, although the request has no approval.
         return skipped(run, Reason.NO_TARGET)
     return missed(run, Reason.NO_TARGET)
@@ -241,8 +236,7 @@ def _missed_if_unavailable(state: ClusterState, job: Job, run: Run, node: Node) 
     if run.awaits_approval:  # it cannot start yet, so it does not need its node yet
         return run
     if not node.up:
-        if state.has(Rule.NODE_OUTAGES):
-            run = msgspec.structs.replace(run, detail=f"{node.name} is down")
+        run = msgspec.structs.replace(run, detail=f"{node.name} is down")
         return missed(run, Reason.NODE_DOWN)
     if not may_run(job, node, state.secrets):
         detail = job_exclusions(job, [node], state.secrets)

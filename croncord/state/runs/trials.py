@@ -2,11 +2,9 @@
 """Test runs, which run an unsaved job definition once."""
 
 from datetime import date
-from typing import Annotated, ClassVar
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
@@ -20,13 +18,11 @@ from croncord.state.state import ClusterState, Outcome, refuse
 class TryJob(Command[Run], frozen=True, kw_only=True, tag="TryJob"):
     """Request a test run. `job_id` is a new ID that no saved job ever has."""
 
-    needs_level: ClassVar[int] = 2
-
     job_id: str
     run_id: str
     spec: JobSpec
-    rights: Annotated[JobRights, since(4)] = JobRights()
-    business_date: Annotated[date | None, since(4)] = None
+    rights: JobRights = JobRights()
+    business_date: date | None = None
 
     def apply(self, state: ClusterState) -> Outcome[Run]:
         job_id = self.job_id
@@ -58,8 +54,7 @@ class TryJob(Command[Run], frozen=True, kw_only=True, tag="TryJob"):
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         detail = f"run {self.run_id}; {code_text(self.spec)}"
-        if state.has(Rule.AUDIT_DETAILS):
-            detail += f"; {_describe_access(self.spec)}"
+        detail += f"; {_describe_access(self.spec)}"
         return AuditText("job.try", f"job:{self.spec.name}", detail, self.job_id)
 
 

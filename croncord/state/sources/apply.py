@@ -3,11 +3,9 @@
 
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Annotated
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.source_model import SOURCE_ACTOR, AppliedCommit, SyncWarnings
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.plans.batch import JobBatch, apply_batch
@@ -25,7 +23,6 @@ from croncord.state.state import ClusterState, Outcome
 class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="ApplySource"):
     """`by` is always the source, also if a user requested the sync."""
 
-    needs_level = 4
     is_slow = True
 
     name: str
@@ -40,11 +37,11 @@ class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="Apply
     requested_by: str = ""
     reset: bool = False
     allow_deletes: bool = False
-    take_over: Annotated[bool, since(5)] = False
+    take_over: bool = False
     """Like `reset` and `allow_deletes`, only for the audit log."""
-    skipped_content: Annotated[str, since(5)] = ""
-    warnings: Annotated[SyncWarnings, since(5)] = SyncWarnings()
-    notification: Annotated[str, since(5)] = ""
+    skipped_content: str = ""
+    warnings: SyncWarnings = SyncWarnings()
+    notification: str = ""
     """Which overrides or rollback this commit undoes."""
 
     def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:

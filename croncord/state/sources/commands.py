@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.model import Notification
 from croncord.domain.source_model import (
     SOURCE_ACTOR,
@@ -31,8 +30,6 @@ SOURCE_CHANGED: Final = refuse("version", "the source was changed or synced by a
 
 class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
     """Create a source or replace its settings."""
-
-    needs_level = 4
 
     name: str
     new_id: str
@@ -97,8 +94,6 @@ class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
 class DeleteSource(Command[None], frozen=True, kw_only=True, tag="DeleteSource"):
     """Delete a source and resolve its alert. Its jobs remain, unmanaged."""
 
-    needs_level = 4
-
     name: str
 
     def apply(self, state: ClusterState) -> Outcome[None]:
@@ -122,7 +117,6 @@ class DeleteSource(Command[None], frozen=True, kw_only=True, tag="DeleteSource")
 class RecordSource(Command[str | None], frozen=True, kw_only=True, tag="RecordSource"):
     """Record a sync that applied nothing: its pending commit, or else why the fetch failed."""
 
-    needs_level = 4
     is_audited = False
 
     name: str
@@ -175,15 +169,13 @@ def store_result(
         fetch_failures=0,
         fetch_error="",
         alert=alert,
-        held_commits=_held_commits(state, source, pending),
+        held_commits=_held_commits(source, pending),
     )
 
 
-def _held_commits(
-    state: ClusterState, source: Source, pending: PendingCommit | None
-) -> tuple[str, ...]:
+def _held_commits(source: Source, pending: PendingCommit | None) -> tuple[str, ...]:
     known = source.held_commits
-    if pending is None or pending.state != "held" or not state.has(Rule.SOURCE_CONTENT):
+    if pending is None or pending.state != "held":
         return known
     return tuple(dict.fromkeys((*known, pending.commit)))[-_HELD_COMMITS_KEPT:]
 

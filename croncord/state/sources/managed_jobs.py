@@ -2,12 +2,11 @@
 """The jobs that sources manage: protection from edits, drift, and the commits of their versions."""
 
 from collections.abc import Iterable
-from typing import Annotated, Final, Never
+from typing import Final, Never
 
 from msgspec.structs import replace
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.source_model import (
     SOURCE_ACTOR,
@@ -41,9 +40,9 @@ class RecordChange(Part, frozen=True, kw_only=True):
     expect_paused: bool = False
     """Pausing creates no version, and a sync must not undo it."""
     record: ManagedJob | None
-    restored_version: Annotated[int, since(5)] = 0
+    restored_version: int = 0
     """The last version of a deleted job that the sync restores."""
-    taken_from: Annotated[str, since(5)] = ""
+    taken_from: str = ""
     """The source that has managed the job so far."""
 
     @classmethod
@@ -105,9 +104,7 @@ def refuse_managed(
     if job is None or record is None or override:
         return None
     # A sync that takes the job from another source says so in its `RecordChange`.
-    if by == SOURCE_ACTOR + record.source or (
-        by.startswith(SOURCE_ACTOR) and state.has(Rule.JOB_IDENTITY)
-    ):
+    if by.startswith(SOURCE_ACTOR):
         return None
     if record.is_orphaned if spec is None else is_same_definition(job.spec, spec):
         return None
@@ -152,7 +149,7 @@ def track_restore(state: ClusterState, deleted: DeletedJob, job: Job, command: C
 
 def track_name(state: ClusterState, old: Job, job: Job) -> None:
     """Keep the former name of a renamed job."""
-    if old.name != job.name and state.has(Rule.JOB_IDENTITY):
+    if old.name != job.name:
         table = FORMER_NAMES.of(state)
         earlier = (it for it in table.get(job.id, ()) if it not in (old.name, job.name))
         table[job.id] = (*earlier, old.name)[-_FORMER_NAMES_KEPT:]

@@ -13,24 +13,20 @@ import msgspec
 
 SORTED: Final = msgspec.msgpack.Encoder(order="sorted")
 """Its bytes depend only on the names and values of the fields that are set."""
-UNSORTED: Final = msgspec.msgpack.Encoder(order="deterministic")
-"""Used before `Rule.SORTED_DIGEST`. Its bytes also depend on the order in which a struct declares
-its fields, and on whether it has more than 15."""
 _MODULUS: Final = 1 << 128
 
 
 class Digest:
     """The hash of each entry, and their sum."""
 
-    __slots__ = ("_encode", "hashes", "sum")
+    __slots__ = ("hashes", "sum")
 
-    def __init__(self, encoder: msgspec.msgpack.Encoder) -> None:
-        self._encode = encoder.encode
+    def __init__(self) -> None:
         self.hashes: dict[str, int] = {}
         self.sum = 0
 
     def put(self, key: str, value: object) -> None:
-        new = int.from_bytes(hashlib.blake2b(self._encode((key, value)), digest_size=16).digest())
+        new = int.from_bytes(hashlib.blake2b(SORTED.encode((key, value)), digest_size=16).digest())
         self.sum = (self.sum - self.hashes.get(key, 0) + new) % _MODULUS
         self.hashes[key] = new
 

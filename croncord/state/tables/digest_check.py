@@ -7,12 +7,9 @@ from typing import Final
 import msgspec
 
 from croncord.errors import ConfigError
-from croncord.state.tables.digest import SORTED, UNSORTED, Digest
+from croncord.state.tables.digest import Digest
 
-_EXPECTED: Final = (
-    (SORTED, 0x132D612662E973DAD13B5B7F4B48827E),
-    (UNSORTED, 0x5252D4107F286E53CC3E1192DFC61427),
-)
+_EXPECTED: Final = 0x132D612662E973DAD13B5B7F4B48827E
 
 
 class _Choice(StrEnum):
@@ -21,16 +18,15 @@ class _Choice(StrEnum):
 
 def check_digest_encoding() -> None:
     """Raise ConfigError if a fixed value has another digest than it must have."""
-    for encoder, expected in _EXPECTED:
-        digest = Digest(encoder)
-        digest.put("sample", _sample())
-        if digest.sum != expected:
-            raise ConfigError(
-                f"msgspec {msgspec.__version__} encodes values differently than CronCord expects, "
-                "so this node's state digest would differ from that of other nodes",
-                hint="Install a compatible version with `pip install msgspec==0.23.0`, "
-                "and start the node again.",
-            )
+    digest = Digest()
+    digest.put("sample", _sample())
+    if digest.sum != _EXPECTED:
+        raise ConfigError(
+            f"msgspec {msgspec.__version__} encodes values differently than CronCord expects, "
+            "so this node's state digest would differ from that of other nodes",
+            hint="Install a compatible version with `pip install msgspec==0.23.0`, "
+            "and start the node again.",
+        )
 
 
 def _sample() -> object:

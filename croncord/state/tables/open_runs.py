@@ -12,7 +12,6 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.runs.lifecycle import PAUSES, RunState, Trigger
 from croncord.domain.runs.record import Run
@@ -173,7 +172,7 @@ class OpenRuns(RecentRuns):
     def earlier_waiting_run(self, run: Run) -> str:
         """Return the ID of a run of the same backfill that is for an earlier time and still waits."""
         waiting = self.waits.backfills.get((run.job_id, run.backfill))
-        if not waiting or not self.has(Rule.ORDERED_BACKFILLS):
+        if not waiting:
             return ""
         nominal_time, run_id = waiting[0]
         return run_id if nominal_time < run.nominal_time else ""
@@ -183,7 +182,7 @@ class OpenRuns(RecentRuns):
 
         From feature level 4 on, the order in which runs end decides which of them an alert names.
         """
-        return sorted(runs, key=queue_order) if self.has(Rule.END_IN_QUEUE_ORDER) else list(runs)
+        return sorted(runs, key=queue_order)
 
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
         """Return a copy of the job's active runs, optionally only those for one target node."""

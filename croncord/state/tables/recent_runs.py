@@ -11,7 +11,6 @@ from croncord.domain.auth.credentials import Secret
 from croncord.domain.deleted_job import RunSummary
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import (
-    Acknowledgment,
     JobResult,
     was_never_due,
     without_nodes,
@@ -36,7 +35,7 @@ _ENDED_SINCE_DELETION_KEPT = 100
 class RecentRuns(NotifyTables):
     """A base class of `croncord.state.state.ClusterState`."""
 
-    _level: int
+    level: int
     jobs: Table[Job]
     nodes: NodeTable
     secrets: Table[Secret]
@@ -49,11 +48,9 @@ class RecentRuns(NotifyTables):
         Reading an entry decodes it, which is too slow to do for all jobs in one request.
         """
         self.results = ResultTable()
-        """By job id, for jobs that finished a run at feature level 4 or later."""
-        self.acknowledgments = Table(dict[str, Acknowledgment])
-        """By job id and run id, while the run is in the job's result. Before `Rule.OPEN_FAILURES`."""
+        """By job id. Read it through `result_of`."""
         self.failures = FailureTable()
-        """Read it through `croncord.state.failures.reading`, which also covers earlier levels."""
+        """Read it through `croncord.state.failures.reading`."""
         self.run_summaries = PackedTable(RunSummary)
         """By job ID, for each deleted job that can be restored."""
         self._by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
@@ -67,10 +64,10 @@ class RecentRuns(NotifyTables):
 
     def has(self, rule: Rule) -> bool:
         """Check whether the rule applies at the cluster's feature level."""
-        return self._level >= rule.level
+        return self.level >= rule.level
 
     def result_of(self, job_id: str) -> JobResult:
-        """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""
+        """Return a job's result. Without a stored one, it covers the runs in `recent`."""
         if (result := self.results.get(job_id)) is not None:
             return result
         job = self.jobs.get(job_id)
@@ -108,14 +105,6 @@ class RecentRuns(NotifyTables):
             self.results.pop(job_id, None)
         self._set_recent(job_id, [row for row in rows if row.nominal_time <= at])
 
-    def set_acknowledgments(self, job_id: str, by_run: dict[str, Acknowledgment]) -> None:
-        """Replace a job's acknowledgments with those of these that still match its result."""
-        states = {run.id: run.state for run in self.result_of(job_id).entries.values()}
-        if kept := {run_id: it for run_id, it in by_run.items() if states.get(run_id) is it.state}:
-            self.acknowledgments[job_id] = kept
-        else:
-            self.acknowledgments.pop(job_id, None)
-
     def add_group_result(self, result: Run) -> None:
         """Store the record that stands for a run group. Its members are not in the job's result."""
         if job := self.jobs.get(result.job_id):
@@ -149,7 +138,7 @@ class RecentRuns(NotifyTables):
         self.run_summaries[run.job_id] = replace(summary, ended_since=tuple(ended))
 
     def _add_recent(self, job: Job, run: Run) -> None:
-        if self.has(Rule.JOB_RESULTS) and not run.group:
+        if not run.group:
             self._add_to_result(job, run)
         self._recent_changed(job.id, *self.recent.add(run, RECENT_KEPT))
 
@@ -206,8 +195,6 @@ class RecentRuns(NotifyTables):
             self._unindexed.add(job_id)
         else:
             self._index_last_state(job_id)
-        if job_id in self.acknowledgments:
-            self.set_acknowledgments(job_id, self.acknowledgments[job_id])
 
     def _index_last_state(self, job_id: str) -> None:
         self._unindexed.discard(job_id)

@@ -14,7 +14,7 @@ from msgspec import Raw
 
 from croncord.domain.runs.record import Run
 from croncord.state.interning import share_defaults
-from croncord.state.tables.digest import SORTED, UNSORTED
+from croncord.state.tables.digest import SORTED
 from croncord.state.tables.packed_table import PackedTable
 
 
@@ -44,7 +44,7 @@ class RecentTable(PackedTable[tuple[Run, ...]]):
         value = share_defaults(value)
         records = [*map(_record, value)]
         self._write(key, records)
-        self._set_hash(key, value if self._unsorted else [*map(_for_digest, records)])
+        self._set_hash(key, [*map(_for_digest, records)])
 
     def add(self, run: Run, limit: int) -> tuple[list[RunHead], list[RunHead]]:
         """Add or replace a run, and drop the oldest. Return the job's runs before and after that."""
@@ -55,7 +55,7 @@ class RecentTable(PackedTable[tuple[Run, ...]]):
         kept = [rows[run_id] for run_id in sorted(rows)[-limit:]]
         key, records = run.job_id, [record for _, record in kept]
         self._write(key, records)
-        self._set_hash(key, self[key] if self._unsorted else [*map(_for_digest, records)])
+        self._set_hash(key, [*map(_for_digest, records)])
         return before, [head for head, _ in kept]
 
     def heads(self, job_id: str) -> list[RunHead]:
@@ -72,7 +72,7 @@ class RecentTable(PackedTable[tuple[Run, ...]]):
 
 def _record(run: Run) -> Raw:
     plain = _encode(run)
-    has_sorted_dictionaries = UNSORTED.encode(run) == plain
+    has_sorted_dictionaries = msgspec.msgpack.encode(run, order="deterministic") == plain
     return Raw(SORTED.encode(run) if has_sorted_dictionaries else plain)
 
 

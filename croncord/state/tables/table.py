@@ -7,7 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, TypeVar
 
 from croncord.state.interning import share_defaults
-from croncord.state.tables.digest import SORTED, UNSORTED, Digest
+from croncord.state.tables.digest import Digest
 
 V = TypeVar("V")
 _REQUIRED = object()
@@ -16,13 +16,12 @@ _REQUIRED = object()
 class BaseTable(MutableMapping[str, V]):
     """The keys and the digest of a table. A subclass stores the values."""
 
-    __slots__ = ("_sorted", "_unsorted", "_watchers", "kind")
+    __slots__ = ("_digest", "_watchers", "kind")
 
     def __init__(self, kind: type[V]) -> None:
         self.kind = kind
         """The type of the values, with which snapshots are decoded."""
-        self._sorted = Digest(SORTED)
-        self._unsorted: Digest | None = None
+        self._digest = Digest()
         self._watchers: tuple[set[str], ...] = ()
 
     def watch(self, changed: set[str]) -> None:
@@ -32,51 +31,37 @@ class BaseTable(MutableMapping[str, V]):
     @property
     def digest(self) -> int:
         """128-bit digest of all entries."""
-        return (self._unsorted or self._sorted).sum
+        return self._digest.sum
 
     @property
     def stamps(self) -> Mapping[str, int]:
         """The `stamp` of each key. It changes with the table."""
-        return self._sorted.hashes
+        return self._digest.hashes
 
     def stamp(self, key: str) -> int | None:
         """Return the hash of an entry, which tells readers that it changed without decoding it."""
-        return self._sorted.hashes.get(key)
-
-    def use_sorted_digest(self) -> None:
-        self._unsorted = None
-
-    def use_unsorted_digest(self) -> None:
-        """Report the digest of older releases.
-
-        The sorted digest is maintained too. Hashing all entries when the feature level rises would
-        block all members at the same time.
-        """
-        if self._unsorted is None:
-            self._unsorted = Digest(UNSORTED)
-            for key, value in self.items():
-                self._unsorted.put(key, value)
+        return self._digest.hashes.get(key)
 
     @abstractmethod
     def copy_entries(self) -> Mapping[str, V]:
         """Return a shallow copy, which another thread may read while the table changes."""
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._sorted.hashes)
+        return iter(self._digest.hashes)
 
     def __len__(self) -> int:
-        return len(self._sorted.hashes)
+        return len(self._digest.hashes)
 
     def __contains__(self, key: object) -> bool:
-        return key in self._sorted.hashes
+        return key in self._digest.hashes
 
     if not TYPE_CHECKING:  # the inherited methods raise and catch an exception for a missing key
 
         def get(self, key: str, default: object = None) -> object:
-            return self[key] if key in self._sorted.hashes else default
+            return self[key] if key in self._digest.hashes else default
 
         def pop(self, key: str, default: object = _REQUIRED) -> object:
-            if default is not _REQUIRED and key not in self._sorted.hashes:
+            if default is not _REQUIRED and key not in self._digest.hashes:
                 return default
             value = self[key]
             del self[key]
@@ -85,16 +70,12 @@ class BaseTable(MutableMapping[str, V]):
     def _set_hash(self, key: str, value: object) -> None:
         for changed in self._watchers:
             changed.add(key)
-        self._sorted.put(key, value)
-        if self._unsorted is not None:
-            self._unsorted.put(key, value)
+        self._digest.put(key, value)
 
     def _remove_hash(self, key: str) -> None:
         for changed in self._watchers:
             changed.add(key)
-        self._sorted.remove(key)
-        if self._unsorted is not None:
-            self._unsorted.remove(key)
+        self._digest.remove(key)
 
 
 class Table(BaseTable[V]):

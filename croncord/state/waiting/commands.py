@@ -3,11 +3,9 @@
 
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -29,13 +27,11 @@ class WaitPlan(Part, frozen=True, kw_only=True):
     days: tuple[AwaitedDay | None, ...]
     """One for each condition; None for a file."""
     until: Instant | None
-    date_ends_at: Annotated[Instant | None, since(5)] = None
+    date_ends_at: Instant | None = None
 
 
 class BeginWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="BeginWaits"):
     """Set the dates and the end of new waits, and the next date of those whose date has ended."""
-
-    needs_level = 4
 
     plans: tuple[WaitPlan, ...]
 
@@ -72,8 +68,6 @@ class FoundResult(Part, frozen=True, kw_only=True):
 class PutDateResults(LeaderCommand[None], frozen=True, kw_only=True, tag="PutDateResults"):
     """Store the results that the leader has read from the run history."""
 
-    needs_level = 4
-
     found: tuple[FoundResult, ...]
 
     def apply(self, state: ClusterState) -> Outcome[None]:
@@ -88,8 +82,6 @@ class PutDateResults(LeaderCommand[None], frozen=True, kw_only=True, tag="PutDat
 
 class ExpireWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireWaits"):
     """Apply `wait_expired` to runs whose `wait_until` has passed."""
-
-    needs_level = 4
 
     run_ids: tuple[str, ...]
 
@@ -115,8 +107,6 @@ class ExpireWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireWai
 
 class ReleaseRun(Command[None], frozen=True, kw_only=True, tag="ReleaseRun"):
     """End the wait of a run, and of the other runs of its trigger. Idempotent."""
-
-    needs_level = 4
 
     run_id: str
 

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
 from croncord.domain.jobs.failures import OpenFailure
 from croncord.domain.model import Job
@@ -39,7 +38,7 @@ class Blocker(NamedTuple):
 def steps_up_to(state: ClusterState, job: Job) -> list[Step]:
     """Return the job, and then all jobs upstream of it through `after`."""
     found = {job.id: Step(job)}
-    todo = [Step(job)] if state.has(Rule.COMPLETE_DATES) else []
+    todo = [Step(job)]
     while todo:
         step = todo.pop()
         for entry in step.job.spec.after:
@@ -96,7 +95,7 @@ def _blocking_run(state: ClusterState, step: Step, awaited: Job, day: AwaitedDay
     # A run without a business date could be one for this date.
     for date in (day.date, None):
         for run in state.runs_of_date(step.job.id, date):
-            if _file_search_end(state, run) is None and not _waits_for(state, run, awaited, day):
+            if _file_search_end(state, run) is None and not _waits_for(run, awaited, day):
                 return run
     return None
 
@@ -135,7 +134,7 @@ def _file_search_end(state: ClusterState, run: Run) -> datetime | None:
     if wait is None or wait.since is None or not run.is_waiting or not is_from_schedule(run):
         return None
     job = state.job_version(run.job_id, run.job_version)
-    if job is None or after_end_delay(job.spec) is None or not state.has(Rule.COMPLETE_DATES):
+    if job is None or after_end_delay(job.spec) is None:
         return None
     if wait.continues_work or not all(it.file or it.met_at for it in wait.conditions):
         return None
@@ -143,9 +142,9 @@ def _file_search_end(state: ClusterState, run: Run) -> datetime | None:
     return wait.since + timedelta(seconds=steady_seconds + FILE_SEARCH_SECONDS)
 
 
-def _waits_for(state: ClusterState, run: Run, job: Job, day: AwaitedDay) -> bool:
+def _waits_for(run: Run, job: Job, day: AwaitedDay) -> bool:
     """Whether the run would block itself, because its job has become upstream of the awaited one."""
-    if run.wait is None or run.claimed_at or not state.has(Rule.COMPLETE_DATES):
+    if run.wait is None or run.claimed_at:
         return False
     awaited = ((it.job_id, it.day.date) for it in run.wait.conditions if it.day)
     return (job.id, day.date) in awaited

@@ -6,11 +6,10 @@ run group counts as one run. An every-node job must succeed on all nodes.
 """
 
 from datetime import date, datetime
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.jobs.failures import Work
@@ -60,7 +59,7 @@ class DateResult(Value, frozen=True, kw_only=True):
     """The last run that did not count, to explain the wait."""
     has_history: bool = False
     """Whether it includes the runs from before any job waited for this one."""
-    gaps: Annotated[tuple[Gap, ...], since(5)] = ()
+    gaps: tuple[Gap, ...] = ()
 
     @property
     def successful_run(self) -> str:
@@ -92,7 +91,7 @@ def record_result(state: ClusterState, run: Run) -> None:
     if job is None:
         return
     is_awaited = job.id in state.waits.for_jobs or state.has_waiters(job.name)
-    has_steps = state.has(Rule.WAIT_WARNINGS) and bool(state.jobs_after(job.name))
+    has_steps = bool(state.jobs_after(job.name))
     if run.business_date is None or not (is_awaited or has_steps):
         forget_results(state, job.id)
         return
@@ -144,7 +143,7 @@ def _gaps(state: ClusterState, job: Job, known: DateResult, run: Run) -> tuple[G
 
     With `any_success`, the run for 11:00 makes up for that of 10:00, so there are no gaps.
     """
-    if not state.has(Rule.WAIT_WARNINGS) or job.spec.recovery == "any_success":
+    if job.spec.recovery == "any_success":
         return ()
     if _leaves_work_undone(job, run):
         if not _is_for_scheduled_time(run):
@@ -278,7 +277,7 @@ def _is_partial(state: ClusterState, job: Job, known: DateResult, run: Run) -> b
     if _is_for_scheduled_time(run):
         return False  # the schedule has started it on all nodes that there were: one
     others = (node for node in state.nodes.values() if node.name != run.target)
-    return any(is_expected(job, node, state) for node in others)
+    return any(is_expected(job, node) for node in others)
 
 
 def _repeats_one_node(known: DateResult, run: Run) -> bool:

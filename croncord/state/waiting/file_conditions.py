@@ -8,7 +8,6 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.jobs.file_pattern import path_matches, with_date
@@ -44,13 +43,12 @@ class Finding(Part, frozen=True, kw_only=True):
     run_id: str
     files: Annotated[tuple[FileId, ...], msgspec.Meta(max_length=20)]
     """One for each missing file: the script needs all of them on one node."""
-    sizes: Annotated[tuple[int, ...], msgspec.Meta(max_length=20), since(5)] = ()
+    sizes: Annotated[tuple[int, ...], msgspec.Meta(max_length=20)] = ()
 
 
 class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
     """Meet the file conditions of runs, and pin them to the node. Outdated findings are ignored."""
 
-    needs_level = 4
     is_audited = False
 
     node: str
@@ -69,7 +67,7 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
         wait, node = run.wait, state.nodes.get(self.node)
         if wait is None or node is None or run.required_node not in ("", node.name):
             return False
-        if not node.up and state.has(Rule.FILES_LEAVE_NODES):  # the leader would unpin the run
+        if not node.up:  # the leader would unpin the run
             return False
         if wait.date_ends_at is not None and self.at >= wait.date_ends_at:  # its date is outdated
             return False
@@ -99,7 +97,7 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
                 if not self._take_new_file(state, job, file):
                     return []
                 runs = _sharing_new_file(run, runs)
-            elif condition.is_new and state.has(Rule.RERUNS_USE_FILES):
+            elif condition.is_new:
                 # These runs wait again for a `new` file that was received before.
                 if _is_new_version(condition, file):
                     superseded = self._superseded(state, job, runs, file)
@@ -135,8 +133,7 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
                 continue
             ctime_ns, path = next(files)
             found = None
-            if state.has(Rule.FILES_AT_LAUNCH):
-                found = FoundFile(node=self.node, ctime_ns=ctime_ns, size=next(sizes, None))
+            found = FoundFile(node=self.node, ctime_ns=ctime_ns, size=next(sizes, None))
             conditions.append(replace(it, met_at=self.at, met_by=path, found=found))
         pinned = replace(run, wait=replace(run.wait, node=self.node))
         return with_conditions(pinned, tuple(conditions), self.at)
@@ -185,8 +182,6 @@ def _leaves_new_version(run: Run, *, is_used: bool) -> bool:
 
 def _is_reserved(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
     """Whether a rerun or retry is about to get that file, which must not be processed twice."""
-    if not state.has(Rule.RERUNS_USE_FILES):
-        return False
     return any(_reserves(run, node, file) for run in state.runs_of_job(job.id))
 
 
@@ -212,7 +207,7 @@ def _without_backlog(
     They would all start at once, and the script may remove the files. Other policies queue them.
     """
     is_shared = job.spec.overlap == "allow" and not any(it.new for it in job.spec.wait_for)
-    if not is_shared or not state.has(Rule.FILE_BACKLOG_IN_ORDER):
+    if not is_shared:
         yield from received
         return
     paths = [path for _, path in finding.files]

@@ -8,7 +8,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay, Condition, Evidence
@@ -39,8 +38,6 @@ def _mark_downstream(state: ClusterState) -> None:
     """Mark the dates of the awaited jobs that are downstream of a changed job."""
     index = state.waits
     touched, index.touched = index.touched, set()
-    if not state.has(Rule.COMPLETE_DATES):
-        return
     while index.upstream.outdated:
         job_id = index.upstream.outdated.pop()
         if job_id in index.for_jobs and job_id in state.jobs:
@@ -61,15 +58,13 @@ def with_jobs_checked(state: ClusterState, run: Run, at: datetime) -> Run:
             # If a further file is found until then, the condition opens again.
             settled = settled_at(state, state.jobs[after.job_id], after.day)
             run = replace(run, due_at=max(run.due_at, settled or run.due_at))
-    return _with_checked(state, run, tuple(conditions), at)
+    return _with_checked(run, tuple(conditions), at)
 
 
-def _with_checked(
-    state: ClusterState, run: Run, conditions: tuple[Condition, ...], at: datetime
-) -> Run:
+def _with_checked(run: Run, conditions: tuple[Condition, ...], at: datetime) -> Run:
     if run.wait is None:
         return run
-    is_rechecked = state.has(Rule.JOBS_AT_LAUNCH) and any(it.day for it in conditions)
+    is_rechecked = any(it.day for it in conditions)
     wait = replace(run.wait, conditions=conditions, is_rechecked=is_rechecked)
     if run.is_waiting:
         return with_conditions(replace(run, wait=wait), conditions, at)

@@ -14,7 +14,6 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import Condition, Wait
@@ -36,7 +35,6 @@ class ChangedFiles(Part, frozen=True, kw_only=True):
 class ReportChangedFiles(Command[None], frozen=True, kw_only=True, tag="ReportChangedFiles"):
     """A node's answer to an assignment, in place of a claim. Outdated changes are ignored."""
 
-    needs_level = 5
     is_audited = False
 
     node: str
@@ -61,8 +59,6 @@ class ReportChangedFiles(Command[None], frozen=True, kw_only=True, tag="ReportCh
 
 class UnpinRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="UnpinRuns"):
     """Let other nodes look for the files of these runs, and of the runs that share them."""
-
-    needs_level = 5
 
     run_ids: tuple[str, ...]
 
@@ -122,11 +118,3 @@ def _for_same_path(condition: Condition) -> Condition:
     return replace(
         condition, file=condition.met_by, is_repeated=True, found=found, met_at=None, met_by=""
     )
-
-
-def redate_file_waits(state: ClusterState) -> None:
-    """Have the leader date the waits that began before their dates could follow their files."""
-    for run in [it for it in state.open_runs.values() if it.is_waiting]:
-        job = state.job_version(run.job_id, run.job_version)
-        if job and after_end_delay(job.spec) and run.wait and run.wait.missing_files:
-            state.put_run(with_wait_reopened(run, run.wait))

@@ -5,7 +5,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -25,10 +24,10 @@ def with_wait(state: ClusterState, job: Job, run: Run) -> Run:
     return replace(run, wait=Wait(conditions=conditions))
 
 
-def with_wait_warning(state: ClusterState, run: Run) -> Run:
+def with_wait_warning(run: Run) -> Run:
     """Return a finished attempt that is no plain success if its inputs may have been incomplete."""
     warning = run.wait.warning if run.wait else ""
-    if not warning or run.state is not RunState.SUCCEEDED or not state.has(Rule.WAIT_WARNINGS):
+    if not warning or run.state is not RunState.SUCCEEDED:
         return run
     detail = "; ".join(filter(None, (warning, run.detail)))
     return replace(run, reason=run.reason or Reason.WARNING, detail=detail)

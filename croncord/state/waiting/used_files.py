@@ -1,11 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The files that the runs of a job have received with `new`."""
 
-from typing import Annotated, Final
+from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.jobs.file_pattern import directory_of
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.record import Run
@@ -27,9 +26,9 @@ class UsedFiles(Value, frozen=True, kw_only=True):
     newest: tuple[FileId, ...] = ()
     until: FileId | None = None
     """All files up to this one count as used."""
-    until_in_directories: Annotated[tuple[FileId, ...], since(5)] = ()
+    until_in_directories: tuple[FileId, ...] = ()
     """Likewise, each for its own directory: one that is moved in brings files with old ctimes."""
-    returned: Annotated[tuple[FileId, ...], since(5)] = ()
+    returned: tuple[FileId, ...] = ()
     """Unused whatever their age, because their runs did not start."""
 
     def has(self, file: FileId) -> bool:
@@ -75,7 +74,7 @@ def use_file(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
         prune_used_files(state)
     newest = sorted((*used.newest, file))
     if len(newest) > USED_KEPT:
-        used = _with_limit(state, used, newest.pop(0))
+        used = _with_limit(used, newest.pop(0))
     returned = tuple(it for it in used.returned if it[1] != file[1])
     USED_FILES.of(state)[_used_key(job, node)] = replace(
         used, newest=tuple(newest), returned=returned
@@ -83,9 +82,7 @@ def use_file(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
     return True
 
 
-def _with_limit(state: ClusterState, used: UsedFiles, dropped: FileId) -> UsedFiles:
-    if not state.has(Rule.OLD_FILES_RUN):
-        return replace(used, until=dropped)
+def _with_limit(used: UsedFiles, dropped: FileId) -> UsedFiles:
     before = used.until_beside(dropped)
     others = (it for it in used.until_in_directories if it != before)
     limits = sorted((*others, max(dropped, before or dropped)))

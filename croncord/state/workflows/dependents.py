@@ -12,7 +12,6 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.capabilities import NO_CAPABILITIES
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -74,7 +73,7 @@ def _step_after(state: ClusterState, upstream: Job, job: Job, ended: Run, comman
         passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
     )
     has_work = ended.needs_cleanup or _result_for_steps(ended) not in WITHOUT_WORK
-    row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
+    row = new_step(job, ended, command, with_work(inherited, has_work=has_work))
     row = msgspec.structs.replace(
         row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
     )
@@ -87,8 +86,6 @@ def _step_after(state: ClusterState, upstream: Job, job: Job, ended: Run, comman
 
 def _stays_on_node(state: ClusterState, upstream: Job, job: Job) -> bool:
     """Whether each node continues by itself, as with `restart` after `install` on all web servers."""
-    if not state.has(Rule.STEPS_STAY_ON_NODE):
-        return False
     if conditions(job)[upstream.name] == {"failure"}:  # a rollback concerns all nodes
         return False
     return _has_same_nodes(state, upstream, job)
@@ -175,9 +172,7 @@ def step_run_id(job_id: str, nominal_time: datetime, ended_id: str) -> str:
     return run_id(job_id, nominal_time, f"after:{ended_id}")
 
 
-def new_step(
-    state: ClusterState, job: Job, ended: Run, command: Command, inherited: Inherited
-) -> Run:
+def new_step(job: Job, ended: Run, command: Command, inherited: Inherited) -> Run:
     """Return a pending run of a job downstream of a finished run."""
     row = msgspec.structs.replace(
         new_run(
@@ -192,9 +187,9 @@ def new_step(
         upstream_members=ended.messages.members,
         business_date=ended.business_date,
         is_date_given=ended.is_date_given,
-        flow=ended.flow_id if state.has(Rule.WORKFLOW_IDS) else "",
+        flow=ended.flow_id,
     )
-    return with_inheritance(job, row, inherited) if state.has(Rule.STEP_INHERITANCE) else row
+    return with_inheritance(job, row, inherited)
 
 
 def decide_step(
@@ -212,8 +207,6 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 
     `former` is the job's name so far, if the jobs that depend on it follow a rename.
     """
-    if spec.waits_for_itself and not state.has(Rule.OWN_PREVIOUS_DATE):
-        return [spec.name, spec.name]
     if not _may_close_cycle(state, job_id, spec, former):
         return []
     came_from: dict[str, str] = {}
@@ -237,7 +230,7 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
     """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
     upstream, old = set(spec.upstream_jobs), state.jobs.get(job_id)
-    if state.has(Rule.CYCLES_BY_NEW_DEPENDENCIES) and old is not None and old.name == spec.name:
+    if old is not None and old.name == spec.name:
         upstream -= set(old.spec.upstream_jobs)
     names = (spec.name, former)
     return bool(upstream) and any(

@@ -6,7 +6,6 @@ from collections.abc import Collection
 import msgspec
 
 from croncord.domain.deleted_job import DeletedJob
-from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job, join_names
 from croncord.state.command import Command
 from croncord.state.sources.managed_jobs import track_edit
@@ -67,6 +66,6 @@ def downstream_clause(state: ClusterState, job: Job, ignored_ids: Collection[str
     if not names:
         return ""
     s = "s" if len(names) == 1 else ""
-    verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
-    noun = reworded(state.level, "job " if len(names) == 1 else "jobs ", before="")
+    verb = f"depend{s} on"
+    noun = "job " if len(names) == 1 else "jobs "
     return f"{noun}{join_names(names)} {verb} {job.name!r}"

@@ -11,7 +11,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.record import Inherited, Run, backfill_key
@@ -20,11 +19,7 @@ from croncord.state.state import ClusterState
 
 def as_first_step(state: ClusterState, job: Job, run: Run, values: Mapping[str, str]) -> Run:
     """Return a run that begins a workflow run, with what its downstream steps inherit."""
-    if (
-        not state.has(Rule.STEP_INHERITANCE)
-        or not run.fire_dependents
-        or not state.jobs_after(job.name)
-    ):
+    if not run.fire_dependents or not state.jobs_after(job.name):
         return run
     inherited = Inherited(
         values=dict(values),
@@ -43,9 +38,9 @@ def passed_on(inherited: Inherited, upstream: Job, job: Job) -> Inherited:
     return msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)
 
 
-def with_work(state: ClusterState, inherited: Inherited, *, has_work: bool) -> Inherited:
+def with_work(inherited: Inherited, *, has_work: bool) -> Inherited:
     """Record that an upstream run did work or failed."""
-    if not has_work or not state.has(Rule.EMPTY_BRANCHES):
+    if not has_work:
         return inherited
     return msgspec.structs.replace(inherited, follows_work=True)
 

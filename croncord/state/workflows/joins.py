@@ -10,7 +10,6 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import (
     FanOutData,
@@ -28,7 +27,6 @@ from croncord.domain.runs.status import (
     Result,
     conditions,
     meets_condition,
-    status,
 )
 from croncord.state.command import Command
 from croncord.state.groups.fan_out_data import combined, fan_out_data_of
@@ -64,7 +62,7 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
         return []
     flow = state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
-    if joins and (state.has(Rule.JOIN_LANES) or status(ended).dependents != "skipped"):
+    if joins:
         remember(state, ended.flow_id, _with_result(state, flow, ended))
     if not state.runs_of_flow(ended.flow_id):
         _merge_ends(state, ended.flow_id)
@@ -77,11 +75,11 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
 
 def _with_result(state: ClusterState, flow: WorkflowState, ended: Run) -> WorkflowState:
     before = flow.ends.get(ended.job_id)
-    if before is not None and ended.shard_count > 1 and state.has(Rule.JOINS_MERGE_ONCE):
+    if before is not None and ended.shard_count > 1:
         key = f"{ended.flow_id}/{flow.unmerged}"
         UNMERGED_ENDS.of(state)[key] = {ended.job_id: with_end(None, [ended])}
         return msgspec.structs.replace(flow, unmerged=flow.unmerged + 1)
-    end = with_end(before, [ended]) if state.has(Rule.JOIN_LANES) else _old_end(before, ended)
+    end = with_end(before, [ended])
     return msgspec.structs.replace(flow, ends={**flow.ends, ended.job_id: end})
 
 
@@ -105,7 +103,7 @@ def unneeded_ends(
 ) -> dict[str, UpstreamResult]:
     """Return the results for joins of the steps that get no run because this one had nothing to do."""
     found = {}
-    backfill = ended.inherited.backfill if state.has(Rule.BACKFILL_JOINS) else ""
+    backfill = ended.inherited.backfill
     for job, lane in unneeded_after(state, ended):
         if joins_after(state, job):
             step = msgspec.structs.replace(
@@ -150,15 +148,6 @@ def _with_steps(
     )
 
 
-def _old_end(before: UpstreamResult | None, ended: Run) -> UpstreamResult:
-    """Return the results of a job as they are stored below feature level 4."""
-    failures = {**before.failed} if before else {}
-    failures.pop(ended.target, None)
-    if status(ended).dependents == "failure":
-        failures[ended.target] = ended.id
-    return UpstreamResult(run=ended.id, failed=failures)
-
-
 def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
     """Return the results that count, in either stored form."""
     if end.steps:
@@ -179,9 +168,7 @@ def remember(state: ClusterState, flow_id: str, flow: WorkflowState) -> None:
     state.flows.pop(flow_id, None)
     state.flows[flow_id] = flow
     while len(state.flows) > FLOWS_KEPT:
-        inactive = (
-            it for it in state.flows if not state.has(Rule.JOIN_LANES) or not state.runs_of_flow(it)
-        )
+        inactive = (it for it in state.flows if not state.runs_of_flow(it))
         oldest = next((it for it in inactive if it != flow_id), None)
         if oldest is None:
             return
@@ -237,7 +224,7 @@ def _upstream_jobs(state: ClusterState, job: Job) -> list[Job]:
 def _mark_waiting(state: ClusterState, job: Job, flow_id: str) -> None:
     """Let `note_end` return the join after each further run of the workflow run."""
     flow = state.flows[flow_id]
-    if state.has(Rule.JOIN_LANES) and job.id not in flow.waiting:
+    if job.id not in flow.waiting:
         state.flows[flow_id] = msgspec.structs.replace(flow, waiting=(*flow.waiting, job.id))
 
 
@@ -252,16 +239,16 @@ def _new_join(
 ) -> Run:
     """Return the join's pending run, with what it inherits from all of its branches."""
     inherited = merged(passed_on(it.end.inherited, it.job, job) for it in branches)
-    inherited = with_work(state, inherited, has_work=_has_work(branches))
-    row = new_step(state, job, ended, command, inherited)
+    inherited = with_work(inherited, has_work=_has_work(branches))
+    row = new_step(job, ended, command, inherited)
     # After a late result, the usual ID may be taken: the job got a record for the loss if it was
     # not yet a join at that time. `reconnected` alone misses a group, because the run that stands
     # for it need not be the member that reported late.
-    if (ended.reconnected or state.run(row.id)) and state.has(Rule.LATE_JOIN_IDS):
+    if ended.reconnected or state.run(row.id):
         late_id = step_run_id(job.id, ended.nominal_time, f"{ended.id}/late")
         row = msgspec.structs.replace(row, id=late_id)
     needed = [it for it in branches if it.result != "not_needed"]
-    return _with_joined(state, row, needed or branches)
+    return _with_joined(row, needed or branches)
 
 
 def _has_work(branches: Iterable[_Branch]) -> bool:
@@ -326,8 +313,6 @@ def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> 
     # Stop at the first match, without reading all nodes' runs.
     if any(run.job_id in seen for run in state.runs_of_flow(flow_id)):
         return True
-    if not state.has(Rule.JOIN_LANES):  # the join does not wait for steps further upstream
-        return False
     active = {run.job_id for run in state.runs_of_flow(flow_id)}
     while active and todo:
         job = todo.pop()
@@ -340,10 +325,10 @@ def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> 
     return False
 
 
-def _with_joined(state: ClusterState, row: Run, branches: Iterable[_Branch]) -> Run:
+def _with_joined(row: Run, branches: Iterable[_Branch]) -> Run:
     """Record the runs that the join follows. Its `upstream` becomes one of them."""
     joined = tuple(run_id for it in branches for run_id in _run_ids(it))
-    is_direct = not state.has(Rule.JOIN_LANES) or row.upstream in joined
+    is_direct = row.upstream in joined
     return msgspec.structs.replace(
         row, joined=joined, upstream=row.upstream if is_direct else joined[-1]
     )

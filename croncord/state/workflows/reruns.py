@@ -3,11 +3,9 @@
 
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated, ClassVar
 
 import msgspec
 
-from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import (
@@ -46,14 +44,12 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
     The state may no longer hold the earlier run, so the command carries what must stay the same.
     """
 
-    needs_level: ClassVar[int] = 2
-
     job_id: str
     failed_run: str
     flow: str
     nominal_time: Instant
-    business_date: Annotated[date | None, since(4)] = None
-    is_date_given: Annotated[bool, since(5)] = False
+    business_date: date | None = None
+    is_date_given: bool = False
     environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
     secrets: tuple[GivenSecret, ...] = ()
     given: InputFiles | None = None
@@ -63,19 +59,19 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
     upstream: str = ""
     joined: tuple[str, ...] = ()
     fire_dependents: bool = True
-    rerun_id: Annotated[str, since(4)] = ""
+    rerun_id: str = ""
     """ID of the new run, for a rerun. `failed_run` may then have succeeded and can be rerun
     repeatedly."""
-    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
-    ends: Annotated[WorkflowState | None, since(4)] = None
+    inherited: Inherited = NOTHING_INHERITED
+    ends: WorkflowState | None = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""
-    fruitless: Annotated[tuple[str, ...], since(6)] = ()
+    fruitless: tuple[str, ...] = ()
     """See `fruitless_reruns`. For joins, `ends` takes the place of their results."""
-    group: Annotated[GroupRepetition | None, since(4)] = None
-    new_files: Annotated[dict[str, ReceivedFile], since(4)] = {}  # noqa: RUF012  # as above
+    group: GroupRepetition | None = None
+    new_files: dict[str, ReceivedFile] = {}  # noqa: RUF012  # as above
     """By ID of each repeated run, the file that it received with `new`."""
-    upstream_members: Annotated[tuple[str, ...], since(4)] = ()
-    listed: Annotated[FanOutData | None, since(4)] = None
+    upstream_members: tuple[str, ...] = ()
+    listed: FanOutData | None = None
     """The list for `for_each.from`, if the earlier run did not become a group."""
 
     def apply(self, state: ClusterState) -> Outcome[Run | str]:
@@ -95,7 +91,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             is_done = earlier.state is RunState.SUCCEEDED and not self.rerun_id
             if earlier.is_open or is_done:
                 return refuse("conflict", f"the run is {earlier.state}")
-        run = as_requested(state, _repetition(state, job, self, new_id), self.by)
+        run = as_requested(state, _repetition(job, self, new_id), self.by)
         if refusal := refuse_start(job.spec) or refuse_request(
             state, job, run, has_list=self.listed is not None
         ):
@@ -116,7 +112,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         # with `--no-dependents`, they stay. A single run always replaces all of their input.
         supersedes = run.fire_dependents or not run.group
         is_workflow_step = bool(run.upstream or state.jobs_after(job.name))
-        if is_workflow_step and state.has(Rule.RERUNS_SUPERSEDE):
+        if is_workflow_step:
             if is_being_repeated(state, step):
                 return refuse(
                     "conflict",
@@ -130,7 +126,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         runs = self._admit(state, job, run)
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
-        if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE):
+        if run.group:
             state.remember_key(_group_key(run), run.id)
         return Outcome(runs[0], rows=tuple(rows))
 
@@ -151,11 +147,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         return [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        inputs = (
-            describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
-            if state.has(Rule.AUDIT_DETAILS)
-            else ""
-        )
+        inputs = describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
         inputs = inputs and f"; {inputs}"
         if self.rerun_id:
             detail = f"run {self.rerun_id}; rerun of run {self.failed_run}{inputs}"
@@ -175,9 +167,9 @@ def _obstacle(state: ClusterState, run: Run) -> str:
     if run.group in state.group_index.members:
         return f"{STILL_ACTIVE}; wait for it, or kill it"
     # The sender's run history lacks the last repetition, whose members would run again.
-    if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE) and _group_key(run) in state.keys:
+    if run.group and _group_key(run) in state.keys:
         return "the group has just been continued; check its runs before you try again"
-    if state.has(Rule.UNIQUE_RERUN_IDS) and state.run(run.id) is not None:
+    if state.run(run.id) is not None:
         return f"run {run.id} already exists"
     return ""
 
@@ -196,7 +188,7 @@ def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -
     return rows
 
 
-def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: str) -> Run:
+def _repetition(job: Job, command: ContinueFlow, new_id: str) -> Run:
     run = new_run(
         job, command, run_id=new_id, nominal_time=command.nominal_time, trigger=Trigger.MANUAL
     )
@@ -219,5 +211,5 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         flow=command.flow,
         fire_dependents=command.fire_dependents,
         inherited=command.inherited,
-        rerun_of=command.failed_run if state.has(Rule.RERUNS_SUPERSEDE) else "",
+        rerun_of=command.failed_run,
     )

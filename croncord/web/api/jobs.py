@@ -8,7 +8,6 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import Preview
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import NotFound, VersionChanged
@@ -63,9 +62,7 @@ async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> w
     if not _is_old_cli(call):
         warnings = await call.services.jobs.checks.saved_warnings(call.caller, job)
         job = msgspec.structs.replace(job, warnings=warnings)
-    # A program may send the response back as a definition, to a member or through a CLI.
-    is_known = call.services.replica.state.has(Rule.SCHEDULE_SUMMARIES)
-    if is_known and not _is_old_cli(call, _CLI_BEFORE_0_7):
+    if not _is_old_cli(call, _CLI_BEFORE_0_7):
         job = msgspec.structs.replace(
             job, schedule_summary=await call.services.jobs.checks.saved_schedule(job)
         )
@@ -89,7 +86,7 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
     stale = bool(call.input.stale)
     job = await call.services.jobs.get(call.caller, call.input.job, stale=stale)
     if is_known(call, job):
-        return web.Response(status=304, headers={"ETag": etag(call, job)})
+        return web.Response(status=304, headers={"ETag": etag(job)})
     return _job(call, job)
 
 
@@ -221,7 +218,7 @@ def _editor(call: Call[Any]) -> Caller:
 
 
 def _job(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
-    headers = {"ETag": etag(call, job)}
+    headers = {"ETag": etag(job)}
     if status == web.HTTPCreated.status_code:
         headers["Location"] = f"{ops.LIST_JOBS.path}/{quote(job.name, safe='')}"
     return json_response(_for_client(call, job), status=status, headers=headers)

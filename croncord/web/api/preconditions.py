@@ -5,7 +5,6 @@ from typing import Any, Final, Literal, NamedTuple
 
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import Malformed, NotFound, VersionChanged
 from croncord.operations.jobs import JobAnswer
 from croncord.web.api.endpoint import Call
@@ -27,10 +26,9 @@ class Target(NamedTuple):
     """None for any version, 0 for a new job."""
 
 
-def etag(call: Call[Any], job: JobAnswer) -> str:
+def etag(job: JobAnswer) -> str:
     """Return the ETag. It identifies the definition only, not the job's status or runs."""
-    has_id = call.services.replica.state.has(Rule.JOB_ID_IN_ETAG)
-    return f'"{_full_tag(job) if has_id else job.version}"'
+    return f'"{_full_tag(job)}"'
 
 
 def is_known(call: Call[Any], job: JobAnswer) -> bool:

@@ -6,7 +6,6 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.fields import read_fields
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import ReadInput
@@ -56,7 +55,7 @@ class AddNodePage:
         own_labels: dict[str, str] = {}
         try:
             wanted = self._replacement_from(post) if "name" in post else _token_from(post)
-            if wanted.role != "worker" or not services.replica.state.has(Rule.ADMISSION_TERMS):
+            if wanted.role != "worker":
                 # The token cannot assign the labels, so the node sets them itself.
                 own_labels, wanted = wanted.labels, msgspec.structs.replace(wanted, labels={})
             token = await services.join_tokens.create(caller, JoinTokenCreation(body=wanted))

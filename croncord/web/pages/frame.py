@@ -21,7 +21,6 @@ from markupsafe import Markup
 import croncord
 from croncord.clock.pacing import checkpoint
 from croncord.domain.auth.credentials import Role
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
 from croncord.domain.runs.approval_text import quoted
@@ -319,8 +318,6 @@ class Frame:
                 name, retention_limits(self.services.replica.state).by_field()[name]
             ),
             "feature_level": self.services.replica.state.level,
-            "has_timed_pauses": self.services.replica.state.has(Rule.TIMED_PAUSES),
-            "may_silence": self.services.replica.state.has(Rule.ACKNOWLEDGED_WORK_STAYS),
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
             "main_menu": MENU,
             "settings_links": self.settings_links,

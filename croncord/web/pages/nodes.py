@@ -9,7 +9,6 @@ import msgspec
 from aiohttp import web
 from multidict import MultiDict
 
-from croncord.domain.feature_level import Rule
 from croncord.errors import Invalid, Malformed
 from croncord.operations import STOP_THE_REMOVED_HOST, Input, ReadInput
 from croncord.operations.cluster import ClusterView
@@ -134,7 +133,6 @@ class NodePages:
             "states": [
                 (s, states[s]) for s in get_args(NodeState) if states[s] or s in wanted.state
             ],
-            "can_revoke_tokens": self._frame.services.replica.state.has(Rule.JOIN_TOKEN_REVOCATION),
             "roles": get_args(CurrentRole),
             "pages": shown("/nodes", query, page, NODES_SIZE),
         }

@@ -8,9 +8,8 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.totals import Total
 from croncord.operations import ReadInput
@@ -45,7 +44,6 @@ _PROBLEMS, _RUNNING, _APPROVALS, _UPCOMING = 6, 8, 10, 5
 class _Closed(StrEnum):
     """Why a job that has failed has no open failure, in the order of the page."""
 
-    IN_GROUPS = "Failures in run groups"
     MISSED_PINGS = "Missed pings"
     RECOVERED = "Recovered"
     DELETED = "Deleted jobs and test runs"
@@ -215,17 +213,7 @@ def _why_closed(state: ClusterState, failures: Failures) -> _Closed:
     failed_at = failures.total.last_failure_at
     if job.spec.heartbeat and not has_succeeded_since(state, job.id, failed_at):
         return _Closed.MISSED_PINGS
-    return _Closed.RECOVERED if _has_recovered(state, failures) else _Closed.IN_GROUPS
-
-
-def _has_recovered(state: ClusterState, failures: Failures) -> bool:
-    """Return False for a member of a group that is active, or whose failures were tolerated."""
-    # With that rule, each member has an open failure of its own.
-    if state.has(Rule.OPEN_FAILURES) or (failed := failures.latest()) is None:
-        return True
-    last = state.result_of(failed.job_id).worst
-    is_tolerated = last is not None and last.reason is Reason.WARNING
-    return not failed.group or not (is_tolerated or failed.group in state.group_index.members)
+    return _Closed.RECOVERED
 
 
 def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:

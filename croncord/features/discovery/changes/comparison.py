@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec
 from croncord.features.discovery.host.masking import masked
 from croncord.features.discovery.messages import TRANSLATED, Entry, Inventory
@@ -91,12 +90,9 @@ def what_is_missing(found: Comparison, *, lacks_all: bool) -> Missing:
     return "all" if lacks_all else "entry"
 
 
-def alert_text(
-    adoption: Adoption, job: Job, found: Comparison, level: int, *, lacks_all: bool = False
-) -> str:
+def alert_text(adoption: Adoption, job: Job, found: Comparison, *, lacks_all: bool = False) -> str:
     """Describe the changes that no user has responded to; empty if there are none."""
-    can_respond = Rule.HOST_CHANGES.applies_at(level)
-    if job.spec.paused or not found.open or not (can_respond or found.gained):
+    if job.spec.paused or not found.open:
         return ""
     if found.is_gone and lacks_all:
         return (
@@ -111,7 +107,7 @@ def alert_text(
     advice = "Remove that line or pause the job"
     if found.is_gone:
         advice = "Restore the marked entry, or use `croncord discover keep`, `pause` or `release`"
-    elif can_respond:
+    else:
         advice = "Use `croncord discover keep`, `update` or `pause`"
     return (
         f"the entry in {adoption.entry.file} on {adoption.node} has changed, and the job has not: "

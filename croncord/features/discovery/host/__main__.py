@@ -18,7 +18,6 @@ from croncord.protocol.host_requests import REPLY_BYTES_MAX
 def main() -> None:
     machine = Machine.of_node(*sys.argv[1:])
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Scan | Move)
-    machine.level = request.level
     sys.stdout.buffer.write(msgspec.msgpack.encode(_answer(machine, request)))
 
 

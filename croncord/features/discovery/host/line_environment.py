@@ -10,7 +10,6 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Found, Machine
@@ -18,7 +17,7 @@ from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import field_digests, origin_of
-from croncord.features.imports.crontab.pam.settings import PamSettings, with_pam
+from croncord.features.imports.crontab.pam.settings import with_pam
 
 _BUILT_IN_PATH: Final = re.compile(rb"\0((?:/[a-z/]*bin:)+/[a-z/]*bin)\0")
 _OWN: Final = Path("/proc/self")
@@ -49,10 +48,6 @@ class LineEnvironment:
             return with_pam(spec, line, item.pam)
         found.differences += self._sandbox_differences(spec.user, line.command)
         spec = replace(spec, environment=self._variables(line))
-        if not Rule.LINES_RUN_LIKE_CRON.applies_at(self._machine.level):
-            found.differences += _lost_in_a_copy(item.pam)
-            found.notes += item.pam.describe()
-            return with_pam(spec, line, item.pam)
         # Runs start in $HOME by themselves, and each cron has its own rule for a missing one.
         spec = replace(spec, run_like=self._run_like(spec.user, item), working_directory="")
         origin = origin_of(spec, spec.origin.crontab, line)
@@ -139,14 +134,3 @@ def _read(path: Path) -> str:
     with suppress(OSError):  # only root can read it
         return os.fsdecode(path.read_bytes())
     return ""
-
-
-def _lost_in_a_copy(pam: PamSettings) -> Iterator[Difference]:
-    lost = [f"{name} is left out, because it looks like a credential" for name in pam.credentials]
-    lost += [it for it in pam.notes if "pam_loginuid" not in it]  # that cannot break a job
-    if lost:
-        yield Difference(
-            kind="environment",
-            text="until all nodes are upgraded, a job gets only a partial copy of the host's "
-            f"variables and limits: {'; '.join(lost)}",
-        )

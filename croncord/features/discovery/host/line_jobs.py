@@ -65,7 +65,7 @@ class LineJobs:
             item.spec, name=name_for(task_of(masked(line.command)), found.entry.file, {})
         )
         found.notes += item.remarks
-        if misfire := line_misfire(self._machine.level, line):
+        if misfire := line_misfire(line):
             spec = replace(spec, misfire=misfire)
         else:
             found.notes.append("the line can stop the host, so a missed time is not caught up")

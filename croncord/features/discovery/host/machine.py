@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from croncord.clock import SystemClock
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.host import OWN_DIRECTORY
 from croncord.features.discovery.messages import Difference, Entry, MailAbout
@@ -58,8 +57,6 @@ class Machine:
     """A user releases entries on the host itself, and accepts that nothing may run them."""
     fault: str = ""
     """Why no entry can be changed at the moment, although the settings allow it."""
-    level: int = LEVEL
-    """The feature level for which jobs are drafted."""
 
     @classmethod
     def of_node(cls, name: str, mode: str, samples: str) -> Self:

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Origin
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import CREDENTIAL_WARNING
@@ -68,10 +67,7 @@ class TimerJob:
         self._host, self._units = host, units
         self._timer = host.states.get(units.name, UnitState())
         self._service = host.states.get(self._timer["Unit"], UnitState())
-        # Below this feature level, the service is translated as for an import. A node may still
-        # return to release 0.5.0, whose members would let an edited imported script run as root.
-        may_start_service = Rule.TIMERS_START_SERVICES.applies_at(machine.level)
-        self._starts_service = may_start_service and not would_start_timer
+        self._starts_service = not would_start_timer
         options = Options(
             timezone=machine.zone,
             node=machine.node,
@@ -103,7 +99,7 @@ class TimerJob:
         job = self.converted
         if (spec := job.spec) is None:
             return
-        misfire = timer_misfire(self._host.machine.level, self._units.of_service("ExecStart"))
+        misfire = timer_misfire(self._units.of_service("ExecStart"))
         if misfire and spec.misfire.policy == "skip":
             spec = replace(spec, misfire=misfire)
         fields = {*job.said, *EXECUTION_FIELDS} - {"name", "paused", "origin"}

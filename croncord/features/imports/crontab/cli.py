@@ -19,7 +19,6 @@ from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
 from croncord.features.imports.cli_checks import (
     check_nodes,
     current_jobs,
-    feature_level,
     note_not_compared,
     print_cannot_run,
     source_node,
@@ -138,10 +137,10 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
     try:
         here = await source_node(client, args.node)
         items = _read(found, zone, args, here)
-        level, current = await feature_level(client), await current_jobs(client)
+        current = await current_jobs(client)
         home = _home(args, here)
         # This also records the planned change in each of the items.
-        stale = compare(found.crontabs, items, home, current, found.folders, level=level)
+        stale = compare(found.crontabs, items, home, current, found.folders)
         await check_nodes(client, items)
         plan = await ImportPlan.make(client, items, _deletable(stale))
         where = f"run on {here}" if here else _NOT_A_NODE

@@ -115,12 +115,6 @@ def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
     return Origin(crontab=source, line=text, imported=field_digests(spec, _IMPORTED_FIELDS))
 
 
-def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
-    """Return the job in the format of release 0.1.0, for feature levels without `origin`."""
-    from_crontab = f"From {path}, line {line.line}: {line.text.strip()}"[:_LINE_MAX]
-    return replace(spec, description=from_crontab, origin=Origin())
-
-
 def field_digests(spec: JobSpec, fields: Iterable[str]) -> dict[str, str]:
     listed = _listed(spec)
     return {name: digest_of(getattr(listed, name)) for name in fields}

@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.model import JobSpec, script_sha256
 from croncord.features.imports.crontab import Assignment, Entry
 from croncord.features.imports.crontab.command import earlier_script, plain_script
@@ -18,7 +17,6 @@ from croncord.features.imports.crontab.origin import (
     ExistingJob,
     ImportOrigin,
     JobsOfCrontabs,
-    as_0_1,
     digest_of,
     free_name,
     import_refusal,
@@ -91,16 +89,13 @@ def compare(
     folders: Iterable[str] = (),
     *,
     candidates: Iterable[Mapping[str, Any]] | None = None,
-    level: int = LEVEL,
 ) -> list[Stale]:
     """Set each line's planned change, and return the jobs that no longer have a line.
 
     Crontabs that are missing from `folders` count as deleted. If a job keeps its script, the new
     definition has only the digest. `candidates` are the jobs in `current` that may come from the
-    crontabs; the default is all. `level` is the cluster feature level.
+    crontabs; the default is all.
     """
-    if not Rule.JOB_ORIGINS.applies_at(level):
-        _below_level_2(items)
     known = JobsOfCrontabs(current.values() if candidates is None else candidates, home)
     taken = set(current)
     adopted = _AdoptedLines(crontabs)
@@ -118,13 +113,6 @@ def compare(
         doubt = _ADOPTED if job["id"] in adopted.job_ids else _ALL_GONE
         stale.append(Stale(job["name"], job["version"], doubt))
     return stale
-
-
-def _below_level_2(items: Iterable[ImportedLine]) -> None:
-    """Record each job's origin in its description, because jobs have no field for it yet."""
-    for item in items:
-        if item.spec and isinstance(item.line, Entry):
-            item.spec = as_0_1(item.spec, item.crontab.path, item.line)
 
 
 def _update_matching_jobs(

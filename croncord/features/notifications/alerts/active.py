@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.model import AlertState, Kind, Notification
@@ -19,7 +18,6 @@ from croncord.state.adoptions.table import ADOPTIONS
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.cluster_problems import CLUSTER_ALERTS, is_from_before_upgrade
 from croncord.state.notifications.incidents import standing_alerts
-from croncord.state.notifications.open_alerts import has_open_alert
 from croncord.state.notifications.outbox import is_muted
 from croncord.state.state import ClusterState
 
@@ -167,10 +165,6 @@ def _run_alerts(
             kind: Kind = "failure" if is_failure else "late"
             covered.setdefault(kind, []).append(it)
             starting.add(kind)
-    # Below that feature level, an alert can last without a listed problem.
-    if raised and not state.has(Rule.LISTED_ALERTS) and has_open_alert(state, job, now):
-        for kind in raised:
-            covered.setdefault(kind, [])
     return [
         ActiveAlert(_brief(job, kind, found, now), found, may_start=kind in starting)
         for kind, found in covered.items()

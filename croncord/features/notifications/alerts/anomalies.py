@@ -15,7 +15,6 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
@@ -74,8 +73,6 @@ class UnusualRuns(LeaderTask):
     async def step(self, status: ReplicaStatus) -> None:
         now = self._clock.now()
         self._forget_old(now)
-        if not self._replica.state.has(Rule.ANOMALY_ALERTS):
-            return
         ended, self._ended = self._ended, []
         found = [
             UnusualRun(run_id=run.id, text=text)

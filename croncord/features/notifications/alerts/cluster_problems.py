@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from croncord.clock import sleep_in_step, to_milliseconds
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.expiry import OPSGENIE, OPSGENIE_EXPIRY
-from croncord.domain.feature_level import Rule
 from croncord.domain.health import named
 from croncord.domain.notifications.model import ClusterProblem
 from croncord.errors import CronCordError
@@ -58,8 +57,6 @@ def changes(
 
 def _opsgenie_channels(state: ClusterState) -> list[str]:
     """Decide by the host, because Jira Service Management has the same kind of channel."""
-    if not state.has(Rule.OPSGENIE_EXPIRY):
-        return []
     return [name for name, it in state.channels.items() if service_at(it.shown) == "opsgenie"]
 
 
@@ -92,8 +89,8 @@ async def watch_cluster_problems(services: Services) -> None:
     term, checks = 0, LastingChecks(services)
     while True:
         await sleep_in_step(clock, CHECK_SECONDS)
-        status, state = replica.status(), replica.state
-        if status.role != "leader" or not state.has(Rule.PROBLEM_REPORTS):
+        status = replica.status()
+        if status.role != "leader":
             continue
         if term != status.term:  # let the other nodes report first
             term, checks = status.term, LastingChecks(services)

@@ -13,7 +13,6 @@ from typing import Final, TypeVar
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import CronCordError
 from croncord.scheduler.admission import Admission, Blocked, Requirements
@@ -70,8 +69,6 @@ class NodeOutages(LeaderTask):
 
     async def step(self, status: ReplicaStatus) -> None:
         self._count()
-        if not self._replica.state.has(Rule.NODE_OUTAGES):
-            return
         for outage_id in self._recoveries_due():
             await self._replica.propose(
                 RecoverNodes(at=self._now(), by=self._by, term=status.term, outage_id=outage_id)

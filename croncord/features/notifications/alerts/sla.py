@@ -9,7 +9,6 @@ from functools import partial
 from statistics import median
 from typing import Final, NamedTuple
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import AlertState, Unmet
@@ -42,7 +41,7 @@ class Found(NamedTuple):
     """The result of one check."""
 
     of_runs: list[Deadline]
-    """Early warnings; below feature level 4 also the deadlines that active runs have missed."""
+    """Early warnings."""
     missed: list[MissedDeadline]
 
 
@@ -66,7 +65,7 @@ class Deadlines:
         active: defaultdict[str, list[Run]] = defaultdict(list)
         for run in state.open_runs.values():
             active[run.job_id].append(run)
-        causes = self._causes(state, active) if state.has(Rule.DEADLINES_WITHOUT_RUNS) else {}
+        causes = self._causes(state, active)
         found = Found([], [])
         for job_id in {**active, **causes}:
             job = state.jobs.get(job_id)
@@ -78,10 +77,9 @@ class Deadlines:
                     found.of_runs.extend(
                         _of_runs(state, job, runs, partial(self._instant, job), now)
                     )
-                if state.has(Rule.DEADLINES_WITHOUT_RUNS):
-                    reported = state.watches.get(job_id, _NOTHING).deadlines
-                    own = {run.nominal_time: run for run in runs if not reported.get(run.id)}
-                    found.missed.extend(self._missed(state, job, causes.get(job_id, {}) | own, now))
+                reported = state.watches.get(job_id, _NOTHING).deadlines
+                own = {run.nominal_time: run for run in runs if not reported.get(run.id)}
+                found.missed.extend(self._missed(state, job, causes.get(job_id, {}) | own, now))
             except ScheduleError as error:  # a time zone that only other nodes know
                 log.debug("cannot check the deadline of %s: %s", job.name, error)
         return found
@@ -244,10 +242,7 @@ def _of_runs(
         at = deadline_of(run.nominal_time)
         if not needs_deadline_alert(run.id, at, alert_state, now):
             continue
-        if now >= at:
-            if not state.has(Rule.DEADLINES_WITHOUT_RUNS):
-                yield Deadline(run_id=run.id, at=at)
-        elif usual and not run.is_unreported:
+        if now < at and usual and not run.is_unreported:
             began = run.started_at or run.claimed_at or now
             rest = (at - now).total_seconds()
             if usual - (now - began).total_seconds() > rest:

@@ -8,7 +8,6 @@ from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.incidents import (
     ends_incident,
     incident_key,
@@ -144,7 +143,7 @@ class ChannelQueue:
             return True
         # The incident of a job without recoveries is not recorded, and can outlast its alert.
         job = state.jobs.get(notification.job_id)
-        is_recorded = state.has(Rule.PROBLEM_REPORTS) and wants_recovery(state, job)
+        is_recorded = wants_recovery(state, job)
         return not is_recorded and subject not in self._resolved
 
     def next_turn(self, state: ClusterState, budget: Budget) -> Turn | float:

@@ -10,7 +10,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.model import Channel, Delivery
 from croncord.features.notifications.channels.incidents import NOT_SENT
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
@@ -141,9 +140,8 @@ class Sending:
             )
 
         def on_sent() -> None:
-            if self._replica.state.has(Rule.UNCONFIRMED_DELIVERIES):
-                self.sent.add(turn.first.id)
-                self._wakeup.set()
+            self.sent.add(turn.first.id)
+            self._wakeup.set()
 
         if len(turn.deliveries) > 1:
             backlog = BACKLOGS.of(state).get(channel.name)
@@ -169,15 +167,8 @@ class Sending:
         saved_at: datetime | None = None,
     ) -> None:
         """Queue a delivery result to be committed."""
-        state = self._replica.state
         is_unconfirmed = failure is not None and failure.is_unconfirmed
         left = failure.left if failure else ()
-        if not state.has(Rule.DELIVERY_RETRIES):
-            if left or receipt.refused:
-                # Below feature level 2, the remaining recipients cannot be recorded. Skip the retry
-                # so that the others get no duplicate.
-                left, failure = (), None
-            receipt = Receipt()
         self.results[delivery.id] = DeliveryResult(
             delivery_id=delivery.id,
             at=self._clock.now(),
@@ -187,9 +178,9 @@ class Sending:
             left=left,
             refused=receipt.refused,
             answer=receipt.answer,
-            is_unconfirmed=is_unconfirmed and state.has(Rule.UNCONFIRMED_DELIVERIES),
-            is_unsent=is_unsent and state.has(Rule.ALERTS_FIRST),
-            channel_saved_at=saved_at if state.has(Rule.DERIVED_ALERTS) else None,
+            is_unconfirmed=is_unconfirmed,
+            is_unsent=is_unsent,
+            channel_saved_at=saved_at,
         )
         self._wakeup.set()
 

@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.notifications.incidents import problem_key
 from croncord.domain.notifications.late_results import as_notification, is_late_failure
@@ -149,7 +148,7 @@ class Findings:
     def _late_failures(
         self, state: ClusterState, alert: Notification | None
     ) -> LateFailures | None:
-        if alert is None or not is_late_failure(alert) or not state.has(Rule.LATE_RESULTS):
+        if alert is None or not is_late_failure(alert):
             return None
         alert = masked_notification(state, self._record_of, alert)
         errors = Counter({_error_or_ending(alert): 1 + alert.repeats})
@@ -229,7 +228,7 @@ def _end_of_job(state: ClusterState, job: Job, row: Reported, others: Sequence[P
 def _end_of_paused_lateness(state: ClusterState, job: Job) -> str:
     if is_left_to_host(state, job.id):
         return "was released to its host while it was late"
-    return KINDS["late"].ended if state.has(Rule.LATENESS_LASTS) else "was paused while it was late"
+    return KINDS["late"].ended
 
 
 def in_past_tense(problem: ProblemChange) -> ProblemChange:

@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.late_results import is_late_failure
 from croncord.domain.notifications.model import Kind, Notification, ProblemChange
 from croncord.domain.notifications.problem_text import (
@@ -39,7 +38,7 @@ def with_change(
     state: ClusterState, before: Reported | None, row: Reported, found: Finding
 ) -> Reported:
     """Note in the waiting news of a problem how it differs from what the channel knows."""
-    if before is None or row.waits_since is None or not state.has(Rule.NAMED_CHANGES):
+    if before is None or row.waits_since is None:
         return row
     change = before.problem.change if before.waits_since else ""
     if _has_other_error(before, row, found):

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.changes import next_change, wait_at_most
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import run_id
 from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.problems import messages, missing_events, news, timing
@@ -103,11 +102,10 @@ class Report:
         state, now, scope = self._state, self._now, self._scope
         space = missing_events.QueueSpace(state)
         listed = {key: it for key, it in self._found.items() if not it.is_over}
-        if state.has(Rule.DERIVED_ALERTS):
-            alerts = await missing_events.missing_alerts(state, listed, self._findings, space, now)
-            self._parts += [("alerts", it) for it in alerts]
-            closed = missing_events.closed_alerts(state, alerted, listed, now)
-            self._parts += [("closed", it) for it in closed]
+        alerts = await missing_events.missing_alerts(state, listed, self._findings, space, now)
+        self._parts += [("alerts", it) for it in alerts]
+        closed = missing_events.closed_alerts(state, alerted, listed, now)
+        self._parts += [("closed", it) for it in closed]
         ends = missing_events.missing_ends(state, listed, space, now, scope=scope)
         self._parts += [("messages", it) for it in ends]
         self._progress.full_channels = [*filter(space.is_full, state.channels)]
@@ -201,8 +199,6 @@ class Report:
             return None
         if found is not None and not found.is_over:
             return row if is_wanted else news.while_quiet(row)
-        if _may_return_with_upgrade(state, row):
-            return news.while_quiet(row)
         ending = self._findings.ending(state, row, now)
         if ending is None:
             return row
@@ -228,12 +224,6 @@ class Report:
             )
             async for it in paced(rows)
         }
-
-
-def _may_return_with_upgrade(state: ClusterState, row: Reported) -> bool:
-    """Whether it is an acknowledged failure that has left the list without being given up."""
-    is_acknowledged = row.problem.key.removeprefix("failure/") in state.failures.acknowledged_counts
-    return is_acknowledged and not state.has(Rule.ACKNOWLEDGED_WORK_STAYS)
 
 
 class ProblemReporter:
@@ -275,8 +265,6 @@ class ProblemReporter:
             await next_change(self._replica)
 
     async def _report(self, term: int) -> None:
-        if not self._replica.state.has(Rule.PROBLEM_REPORTS):
-            return
         if self._term != term:
             await self._replica.barrier()
             self._term, self._progress = term, Progress()

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome
@@ -67,7 +66,7 @@ async def details_of(
     members = []
     async for it in paced(shown):
         view = await views.failure_view(it)
-        may_acknowledge = views.may_change(it) and state.has(Rule.JOB_RESULTS)
+        may_acknowledge = views.may_change(it)
         line = view.message or wording.failure_line(view)
         is_blocked = view.rerun or services.failures.cannot_rerun(it.entry, is_by_id=True)
         may_rerun = views.may_change(it) and not is_blocked

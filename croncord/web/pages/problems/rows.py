@@ -6,7 +6,6 @@ from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.status_style import look
 from croncord.operations.failures import FailuresQuery, FailureView
@@ -182,7 +181,7 @@ class RowViews:
         )
 
     def _may_acknowledge(self, row: ProblemRow, mine: Share, *, is_acknowledged: bool) -> bool:
-        if mine.by_run and self._state.has(Rule.JOB_RESULTS):
+        if mine.by_run:
             return True
         alike = (it for it in row.problems if (it.acknowledgment is not None) == is_acknowledged)
         return any(may_acknowledge(self._state, self._caller, it) for it in alike)
@@ -226,7 +225,7 @@ class RowViews:
         entry = row.failures[0].entry
         if (terms := entry.acknowledgment) is None:
             return None
-        given_up = is_given_up(self._state, entry)
+        given_up = is_given_up(entry)
         return Acknowledged(terms.by, terms.at, terms.until, terms.note, terms.any_error, given_up)
 
 

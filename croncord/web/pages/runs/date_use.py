@@ -25,5 +25,5 @@ def run_uses_date(state: ClusterState, run: Run) -> bool:
     job = state.jobs.get(run.job_id)
     if job is None:
         return False
-    is_inherited = run.business_date != date_for_command(state.level, job.spec, run.nominal_time)
+    is_inherited = run.business_date != date_for_command(job.spec, run.nominal_time)
     return is_inherited or job_uses_dates(state, job.spec)

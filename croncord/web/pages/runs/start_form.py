@@ -8,7 +8,6 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import Parameter
 from croncord.errors import FieldError, Invalid
@@ -61,8 +60,7 @@ class StartFormPage:
             run = await self._frame.services.runs.get(caller, earlier)
             given, no_dependents = run.environment | given, not run.fire_dependents
             node = run.target
-            if self._frame.services.replica.state.has(Rule.BUSINESS_DATES):
-                day = run.business_date or ""
+            day = run.business_date or ""
         values = {name: given.get(name, value) for name, value in job.environment.items()}
         parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
         if "business_date" not in values | parameter_values:
@@ -210,7 +208,6 @@ class StartFormPage:
             "node": node,
             "when": when,
             "when_zone": when_zone,
-            "may_use_own_zone": state.has(Rule.START_TIME_ZONES),
             "day": day,
             "uses_dates": job_uses_dates(state, find_job(state, auth.caller(request), job.id).spec),
             "is_date": not day or _is_local_time(f"{day}T00:00"),

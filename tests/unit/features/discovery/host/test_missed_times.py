@@ -8,7 +8,7 @@ from croncord.features.imports.crontab import read_crontab
 
 
 def misfire(line, level=6):
-    return line_misfire(level, read_crontab(f"{line}\n", system=False)[0])
+    return line_misfire(read_crontab(f"{line}\n", system=False)[0])
 
 
 @pytest.mark.parametrize(
