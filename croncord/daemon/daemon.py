@@ -104,8 +104,9 @@ from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
 from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.adoptions.table import is_adopted_on
-from croncord.state.port import nothing_to_wait_for
+from croncord.state.port import AWAITED_CONVERSION, nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
+from croncord.upgrades.start import prepare_conversion
 from croncord.web.peer_routes import PeerRoutes, peer_routes
 from croncord.web.worker_routes import WorkerEndpoint
 
@@ -237,16 +238,18 @@ class Daemon(BackgroundTasks):
 
     async def start(self) -> None:
         """Start all components, and return once the HTTP server is listening."""
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
-        self._renewal.listen()
+        self._listen_for_signals()
         self._in_background("liveness", self.liveness.run(), endless=False)
         self._in_background("disk-room", self._room.keep())
+        await asyncio.to_thread(prepare_conversion, self._settings)
         await self._find_place()
         self._vault = SecretVault(self._place.secret, accepted=self._place.accepted)
         self._start_tls()
         await self._open_stores()
         await self._join_group()
+        if self._replica.status().has_old_log and not await self._wait_for_conversion():
+            self._end(0)
+            return
         self._start_background_tasks()
         self._start_services()
         await self._start_http_server()
@@ -256,6 +259,29 @@ class Daemon(BackgroundTasks):
         self._in_background("free-memory", keep_returning_free_memory())
         self._probes.not_ready = self._services.cluster.not_serving
         self._is_serving = True
+
+    def _listen_for_signals(self) -> None:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, self._on_signal)
+        self._renewal.listen()
+
+    async def _wait_for_conversion(self) -> bool:
+        """Run only probes and autonomous jobs until the log is open. Return False after a signal."""
+        replica, settings = self._replica, self._settings
+        log.warning("waiting: %s", AWAITED_CONVERSION)
+        self._probes.not_ready = lambda: replica.status().why_unconverted()
+        with self.liveness.waiting(f"waiting: {AWAITED_CONVERSION}"):
+            async with self._probes.served_at("http", settings.http):
+                if not (settings.data_dir / AUTONOMOUS_STORE).exists():
+                    await replica.wait_until_open()
+                    return True
+                from croncord.daemon.recovery import standalone  # noqa: PLC0415  # rarely needed
+
+                is_open = await standalone.run_jobs(
+                    settings, self._vault, self.liveness, until=replica.wait_until_open
+                )
+        self._listen_for_signals()  # the jobs had taken them over
+        return is_open
 
     async def _find_place(self) -> None:
         settings = self._settings
@@ -549,7 +575,6 @@ class Daemon(BackgroundTasks):
             name=self._settings.name,
             replica=self._replica,
             clock=self._clock,
-            boot=boot_id(),
             before_rise=self._backups.before_rise
             if self._settings.backups
             else nothing_to_wait_for,

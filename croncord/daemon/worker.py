@@ -202,6 +202,7 @@ class Worker:
                 disk=self._record.disk,
                 cluster_id=self._record.cluster_id,
                 instance=instance,
+                level=LEVEL,
             ),
             credentials=self._credentials,
             clock=self._clock,

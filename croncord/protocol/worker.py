@@ -22,6 +22,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.delegation import Delegation
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import Run
@@ -147,6 +148,8 @@ class Attach(WorkerRequest, frozen=True, kw_only=True):
     secret_proof: bytes = b""
     """See `cluster_secret_proof`."""
     knows_ask_host: bool = False
+    level: int = OLDEST_LEVEL
+    """The highest feature level that its release supports. Release 0.7.0 omits it."""
 
 
 class RenewKey(WorkerRequest, frozen=True, kw_only=True):

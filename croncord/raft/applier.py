@@ -8,6 +8,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import msgspec
@@ -38,9 +39,9 @@ Its cost per entry is then the same at any state size, and a restart spends abou
 entries as reading the snapshot."""
 DIGEST_EVERY = 64
 _DIGESTS_KEPT = 256
+_NO_TIME = datetime.fromtimestamp(0, UTC)
 _DIGEST_FORMAT = "2"
-"""Version of the state digest algorithm. Release a8960ff uses another algorithm, whose digests have
-an eight-character prefix."""
+"""Version of the state digest algorithm."""
 
 
 class Unappliable(CronCordError):
@@ -48,6 +49,13 @@ class Unappliable(CronCordError):
 
     kind = "unappliable"
     title = "Cannot apply Raft entry"
+
+
+def unreadable_entry(index: int, error: ValueError) -> Unappliable:
+    return Unappliable(
+        f"Cannot read Raft entry {index}: {error}",
+        hint="The entry was written by a newer version of CronCord. Upgrade this node and start it again.",
+    )
 
 
 class _Waiter(NamedTuple):
@@ -58,8 +66,8 @@ class _Waiter(NamedTuple):
 class Applier:
     """Holds the state as of `applied_index`, and the listeners and futures that wait on it."""
 
-    def __init__(self, store: Store = in_memory) -> None:
-        self.state = ClusterState(store)
+    def __init__(self, store: Store = in_memory, *, level: int = LEVEL) -> None:
+        self.state = ClusterState(store, level=level)
         self.applied_index = 0
         self.last_digest: tuple[int, str] | None = None
         """Index and value of the latest state digest, for comparison with other nodes."""
@@ -110,10 +118,7 @@ class Applier:
             request_id, body = unwrap(entry)
             command = decode_command(body)
         except ValueError as error:
-            raise Unappliable(
-                f"Cannot read Raft entry {index}: {error}",
-                hint="The entry was written by a newer version of CronCord. Upgrade this node and start it again.",
-            ) from error
+            raise unreadable_entry(index, error) from error
         if not self._requests.note(request_id):
             self.advance(index)
             self._replay_outcome(request_id)
@@ -182,6 +187,10 @@ class Applier:
             hint="Check the current state. If you still need to repeat the request, use a different idempotency key.",
         )
 
+    def publish(self, effects: Outcome) -> None:
+        """Pass the records and audit entries of commands that were applied elsewhere to the listeners."""
+        self._notify_listeners(self.applied_index, Command(at=_NO_TIME), effects)
+
     def _notify_listeners(self, index: int, command: Command, outcome: Outcome) -> None:
         for listener in tuple(self._listeners):
             try:
@@ -225,8 +234,6 @@ class Applier:
                 del self._expected[next(iter(self._expected))]
 
     def _compare(self, index: int, mine: str, expected: str) -> None:
-        if mine.partition(":")[0] != expected.partition(":")[0]:
-            return  # the other release uses a different digest format
         if mine != expected:
             raise Unappliable(
                 f"This node's replicated state differs from the leader's at Raft entry {index}",

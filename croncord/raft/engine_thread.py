@@ -34,6 +34,7 @@ from croncord.state.image import Restored
 from croncord.state.port import DisconnectedNode, RaftPeer, ReplicaStatus
 from croncord.state.runs.manual import TriggerRun
 from croncord.tls.node_certificate import NodeTls
+from croncord.upgrades.old_log import OldLog
 
 _log = logging.getLogger(__name__)
 
@@ -54,7 +55,7 @@ class LoopItem(msgspec.Struct, frozen=True):
 
     index: int
     entry: bytes = b""
-    restored: Restored | None = None
+    restored: Restored | OldLog | None = None
 
 
 class _PublishedStatus(msgspec.Struct, frozen=True):
@@ -93,7 +94,7 @@ class EngineThread:
         settings: EngineSettings,
         wants: str,
         advertise: str,
-        decode: Callable[[Iterable[bytes]], Restored],
+        decode: Callable[[Iterable[bytes]], Restored | OldLog],
         make_room: Callable[[], bool],
         instance: str,
         cluster_id: str,
@@ -186,7 +187,7 @@ class EngineThread:
             journal.close()
             raise
         engine.entries_kept = self._settings.entries_kept
-        engine.wants = self._wants
+        engine.wants = "observer"  # until `allow_promotion`
         self._transport.disk = disk_name(engine.log.identity)
         for node in engine.peers:
             self._transport.addNode(node)
@@ -400,6 +401,10 @@ class EngineThread:
         """Pass the current membership from the replicated state to the engine."""
         self._post(lambda engine: engine.follow_roster(roster))
 
+    def allow_promotion(self) -> None:
+        """Ask for the configured role. No cluster must depend on a voter that cannot read its log."""
+        self._post(lambda engine: setattr(engine, "wants", self._wants))
+
     def hint_address(self, name: str, address: str) -> None:
         """Give the transport an address for a node that is not at its committed address."""
         self._post(lambda _engine: self._transport.hints.update({name: address}))
@@ -473,7 +478,7 @@ class EngineThread:
         """Queue a committed entry for the event loop, which is woken at the end of the tick."""
         self._handed.append(LoopItem(index, entry))
 
-    def restored(self, index: int, state: Restored) -> None:
+    def restored(self, index: int, state: Restored | OldLog) -> None:
         """Queue a restored state for the event loop."""
         self.restored_index = index
         self._handed.append(LoopItem(index, restored=state))

@@ -16,6 +16,8 @@ from croncord.metrics import DISK_SECONDS, Histogram
 
 Entry = tuple[bytes, int, int]
 """(command, index, term), in pysyncobj's order."""
+UNMARKED = 1
+"""The feature level of a log that records none."""
 
 
 class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
@@ -32,7 +34,7 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
         """Whether this log has lost entries and the node has not been readmitted since."""
         self.identity = 0
         """Random ID, generated once per disk. A wiped node gets a new one."""
-        self.level = 1
+        self.level = UNMARKED
         """Cluster feature level. A release that does not support it must not open the log."""
         self.cluster_id = ""
         """The cluster whose entries this log holds; empty until that is known."""

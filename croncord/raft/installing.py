@@ -49,5 +49,6 @@ def install(
         journal.setRaftCommitIndex(index)
         journal.setCurrentTerm(term, None)
         journal.found()
+        journal.reach_level(state.level)
     finally:
         journal.close()

@@ -27,7 +27,7 @@ import msgspec
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import StoreError
 from croncord.raft.disk_retry import DiskRetryPolicy
-from croncord.raft.entrylog import Entry, EntryLog
+from croncord.raft.entrylog import UNMARKED, Entry, EntryLog
 from croncord.raft.tail import GENERATION_BYTES, TAIL_BYTES, DamagedTail, Tail
 from croncord.storage.lmdb_env import (
     Environment,
@@ -46,8 +46,8 @@ QUIET_SECONDS: Final = 1.0
 _FORMAT: Final = b"croncord-journal-2"
 _FORMAT_WITHOUT_TAIL: Final = b"croncord-journal-1"
 _LEVEL_MARK: Final = b", level "
-"""Appended to the format name above feature level 1, so that an older release fails at startup
-instead of at the first entry that it cannot decode."""
+"""Appended to the format name, so that an older release fails at startup instead of at the first
+entry that it cannot decode. A journal that is new, or of release 0.1.0, has no mark."""
 _ROLLED_BACK: Final = b"rolled_back"
 _KEY: Final = struct.Struct(">Q")
 _HEAD: Final = struct.Struct("<QI")
@@ -98,6 +98,21 @@ def publish_directory(directory: Path) -> None:
         os.close(handle)
 
 
+def stored_level(directory: Path) -> int:
+    """Return the feature level of an intact journal, without reading its entries."""
+    environment = _open_environment(directory)
+    try:
+        with environment.begin() as transaction:
+            stored = transaction.get(b"format", default=b"", db=environment.tables["meta"])
+    finally:
+        environment.close()
+    return int(stored.partition(_LEVEL_MARK)[2] or UNMARKED)
+
+
+def _open_environment(directory: Path) -> Environment:
+    return Environment(directory, ["entries", "meta"], readers_max=4, readahead=False)
+
+
 class LmdbJournal(EntryLog):
     """The Raft log stored in a directory.
 
@@ -121,7 +136,7 @@ class LmdbJournal(EntryLog):
             raise self._damaged("the file 'data.mdb' is truncated")
         try:
             publish_directory(directory.parent)
-            self._env = Environment(directory, ["entries", "meta"], readers_max=4, readahead=False)
+            self._env = _open_environment(directory)
         except (LmdbError, OSError) as error:
             os.close(self._lock)
             raise self._open_error(error) from error
@@ -188,7 +203,7 @@ class LmdbJournal(EntryLog):
                 f"{_FORMAT!r}",
                 hint="Run the version of CronCord that wrote the journal.",
             )
-        self.level = int(level or b"1")
+        self.level = int(level or UNMARKED)
         if self.level > LEVEL:
             raise StoreError(
                 f"{self._directory} belongs to a cluster at feature level {self.level}, but this release of CronCord "
@@ -333,7 +348,7 @@ class LmdbJournal(EntryLog):
     def _write_all(self, generation: bytes) -> None:
         with self._env.begin(write=True) as transaction:
             self._write_entries(transaction, self._unfolded)
-            mark = _LEVEL_MARK + str(self.level).encode()
+            mark = b"" if self.level == UNMARKED else _LEVEL_MARK + str(self.level).encode()
             meta = self._env.tables["meta"]
             transaction.put(b"raft", self._packed_meta(), db=meta)
             transaction.put(b"format", _FORMAT + mark, db=meta)

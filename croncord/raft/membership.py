@@ -10,21 +10,25 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from croncord.clock import SystemClock, to_milliseconds
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError
 from croncord.raft.applier import Applier
 from croncord.raft.engine.membership import change_entry, founding_members_of, request_of
 from croncord.raft.engine.pysyncobj_base import REGULAR
-from croncord.raft.journal import LmdbJournal, RaftDamaged
+from croncord.raft.journal import LmdbJournal, RaftDamaged, stored_level
+from croncord.raft.opening import Head, LogOpener
 from croncord.raft.snapshotfile import SNAPSHOT_MISSING, check_snapshot, read_snapshot
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.roster import disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unwrap
-from croncord.state.image import decode_image, decode_nodes
+from croncord.state.image import decode_nodes
 from croncord.state.port import AppliedListener
 from croncord.state.state import ClusterState
 from croncord.storage.lock_table import has_data
+from croncord.upgrades.old_log import OldLog, read_image
 
 
 def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:
@@ -54,16 +58,45 @@ def last_state(data_dir: Path, on_applied: AppliedListener = lambda *_: None) ->
 
     Raises the same errors as `voters_of`.
     """
-    applier, snapshot = Applier(), data_dir / "raft" / "snapshot"
+    applier, snapshot = Applier(level=OLDEST_LEVEL), data_dir / "raft" / "snapshot"
     applier.subscribe(on_applied)
+    opener = LogOpener(applier)
     with _journal(data_dir) as journal:
         if snapshot.exists():
-            meta, restored = read_snapshot(snapshot, decode_image)
-            applier.restore(meta.index, restored)
-        for entry, index, _term in journal.entries:
-            if index > applier.applied_index and entry.startswith(REGULAR):
-                applier.apply(index, entry[len(REGULAR) :])
+            meta, image = read_snapshot(snapshot, read_image)
+            opener.restore(meta.index, image)
+        for index, entry in _commands_after(journal, applier.applied_index):
+            if not opener.apply(index, entry):
+                opener.adopt(index, entry, opener.convert(entry))
+    opener.open_now(to_milliseconds(SystemClock().now()))
     return applier.state
+
+
+def old_log_of(data_dir: Path) -> OldLog | None:
+    """Return a stopped node's data if it may be old, and no leader has begun to convert it.
+
+    Raises the same errors as `voters_of`.
+    """
+    snapshot = data_dir / "raft" / "snapshot"
+    if stored_level(data_dir / "raft" / "journal") >= OLDEST_LEVEL:
+        return None
+    old, after = OldLog(), 0
+    with _journal(data_dir) as journal:
+        if snapshot.exists():
+            meta, image = read_snapshot(snapshot, read_image)
+            if not isinstance(image, OldLog):
+                return None
+            old, after = image, meta.index
+        old.entries += _commands_after(journal, after)
+    if old.is_empty or any(Head.of(entry).enters_level for _index, entry in old.entries):
+        return None
+    return old
+
+
+def _commands_after(journal: LmdbJournal, after: int) -> Iterator[tuple[int, bytes]]:
+    for entry, index, _term in journal.entries:
+        if index > after and entry.startswith(REGULAR):
+            yield index, entry[len(REGULAR) :]
 
 
 def check_files(data_dir: Path) -> None:
@@ -92,11 +125,10 @@ def membership_of(data_dir: Path) -> StoredMembership:
     with _journal(data_dir) as journal:
         stored = read_snapshot(snapshot, decode_nodes)[1] if snapshot.exists() else ()
         nodes: dict[str, Node] = {it.name: it for it in stored}
-        for entry, _index, _term in journal.entries:
-            if entry.startswith(REGULAR):
-                command = decode_command(unwrap(entry[len(REGULAR) :])[1])
-                if isinstance(command, PutNode):
-                    nodes[command.node.name] = command.node
+        for _index, entry in _commands_after(journal, 0):
+            command = decode_command(unwrap(entry)[1])
+            if isinstance(command, PutNode):
+                nodes[command.node.name] = command.node
         disk, voters = disk_name(journal.identity), _voters(data_dir, journal)
         sole_voter = next(iter(voters)) if len(voters) == 1 else ""
         name = next((it.name for it in nodes.values() if disk and it.disk == disk), sole_voter)

@@ -14,8 +14,11 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from croncord.clock import SystemClock
+import msgspec
+
+from croncord.clock import SystemClock, to_milliseconds
 from croncord.domain.divergence import superseded_check
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.node_model import NodeRole
 from croncord.errors import (
     ConfigError,
@@ -29,15 +32,15 @@ from croncord.metrics import Family
 from croncord.raft.applier import Applier
 from croncord.raft.engine.proposals import FollowUp, Proposal
 from croncord.raft.engine_settings import EngineSettings
-from croncord.raft.engine_thread import EngineThread
+from croncord.raft.engine_thread import EngineThread, LoopItem
+from croncord.raft.opening import LogOpener
 from croncord.raft.scratch_file import ScratchFile
 from croncord.raft.wire.resolve import is_loopback
-from croncord.state.cluster.feature_level import check_level
+from croncord.state.cluster.feature_level import EnterLevel, check_level
 from croncord.state.cluster.roster import roster_of
 from croncord.state.command import Command
 from croncord.state.commands import encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, wrap
-from croncord.state.image import decode_image
 from croncord.state.port import (
     AppliedListener,
     FollowUpPlanner,
@@ -48,7 +51,9 @@ from croncord.state.port import (
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome, R_co
+from croncord.state.tables.packed_table import Store
 from croncord.tls.node_certificate import NodeTls
+from croncord.upgrades.old_log import read_image
 
 _log = logging.getLogger(__name__)
 
@@ -109,7 +114,15 @@ class RaftReplica:
                 hint="Configure the same cluster secret on every node.",
             )
         self._name = name
-        self._applier = Applier(ScratchFile(data_dir / "raft").store)
+
+        def new_store() -> Store:
+            return ScratchFile(data_dir / "raft").store
+
+        self._applier = Applier(new_store(), level=OLDEST_LEVEL)
+        self._opener = LogOpener(self._applier, new_store)
+        self._opened = asyncio.Event()
+        self._conversion: asyncio.Task[None] | None = None
+        self._opening_entry: Proposal | None = None
         self._on_failure = on_failure
         self._before_snapshot = before_snapshot
         self._snapshot_task: asyncio.Task[None] | None = None
@@ -121,7 +134,7 @@ class RaftReplica:
         self._snapshot_bytes = 0
         self._announced: tuple[int, str] | None = None
         self._announced_at = 0.0
-        self._roster_version = (0, 0, 1)
+        self._roster_version = (0, 0, 0)
         self._engine = EngineThread(
             name=name,
             listen=listen,
@@ -131,7 +144,7 @@ class RaftReplica:
             accepted=accepted,
             tls=tls,
             settings=settings or EngineSettings(),
-            decode=lambda parts: decode_image(parts, ScratchFile(data_dir / "raft").store),
+            decode=lambda parts: read_image(parts, new_store()),
             wants=joins_as,
             advertise=advertise,
             make_room=make_room,
@@ -147,7 +160,11 @@ class RaftReplica:
         return self._applier.state
 
     def status(self) -> ReplicaStatus:
-        return self._engine.status(self._applier.applied_index)
+        status = self._engine.status(self._applier.applied_index)
+        old = self._opener.old
+        if old is None or old.is_empty:
+            return status
+        return msgspec.structs.replace(status, has_old_log=True)
 
     def metric_families(self) -> Iterable[Family]:
         return self._engine.metric_families()
@@ -176,11 +193,16 @@ class RaftReplica:
         self._snapshot_index = self._engine.restored_index
         await self._applier.reach(self._engine.recovered_index)
 
+    async def wait_until_open(self) -> None:
+        """Wait until the state is that of the log, which is then at a known feature level."""
+        await self._opened.wait()
+
     async def stop(self) -> None:
         """Stop participating. The journal is durable when this returns."""
-        if self._snapshot_task is not None:
-            self._snapshot_task.cancel()
-            await asyncio.gather(self._snapshot_task, return_exceptions=True)
+        for task in (self._conversion, self._snapshot_task):
+            if task is not None:
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
         await self._engine.stop()
         self._applier.give_up()
 
@@ -201,6 +223,8 @@ class RaftReplica:
         sent, and OutcomeUnknown if it may still be applied.
         """
         self._check_running()
+        if not self._opened.is_set():
+            await self.barrier(timeout_seconds=timeout_seconds)
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         entry = wrap(request_id, encode_command(command))
@@ -255,7 +279,9 @@ class RaftReplica:
 
     def own_term(self) -> int:
         """Return the term if this node is the leader and its state is current, otherwise 0."""
-        return self._engine.own_term(self._applier.applied_index) if self._failure is None else 0
+        if self._failure is not None or not self._opened.is_set():
+            return 0
+        return self._engine.own_term(self._applier.applied_index)
 
     async def barrier(self, *, timeout_seconds: float = 5.0) -> None:
         """Wait until this node has applied all entries committed before the call.
@@ -271,6 +297,7 @@ class RaftReplica:
                     self._check_running()
                     index = await self._read_index()
                 await self._applier.reach(index)
+                await self._opened.wait()
         except TimeoutError:
             raise self._no_leader() from None
 
@@ -362,16 +389,14 @@ class RaftReplica:
 
     def _drain(self) -> None:
         """Apply committed entries for one time slice."""
+        if self._conversion is not None:
+            return  # it drains when it has finished
         deadline = time.monotonic() + APPLY_SECONDS
         try:
             for item in self._engine.handed():
-                if item.restored is not None:
-                    with self._engine.loop_watch.paused():
-                        self._applier.restore(item.index, item.restored)
-                    self._snapshot_index, self._snapshot_bytes = item.index, 0
-                else:
-                    self._applier.apply(item.index, item.entry, self._engine.loop_watch.paused)
-                    self._snapshot_bytes += len(item.entry)
+                if not self._take(item):
+                    self._conversion = asyncio.create_task(self._convert(item))
+                    return
                 if time.monotonic() > deadline:
                     self._engine.drain_later()
                     break
@@ -379,9 +404,53 @@ class RaftReplica:
             self._fail(error)
             return
         self._applier.advance(max(self._applier.applied_index, self._engine.quiet_index()))
+        self._follow_opening()
         self._snapshot_when_due()
         self._announce_digest(time.monotonic())
         self._update_roster()
+
+    def _take(self, item: LoopItem) -> bool:
+        """Apply an entry or a snapshot. Return False if the entry needs a conversion first."""
+        if item.restored is None:
+            self._snapshot_bytes += len(item.entry)
+            return self._opener.apply(item.index, item.entry, self._engine.loop_watch.paused)
+        with self._engine.loop_watch.paused():
+            self._opener.restore(item.index, item.restored)
+        self._snapshot_index, self._snapshot_bytes = item.index, 0
+        return True
+
+    async def _convert(self, item: LoopItem) -> None:
+        try:
+            conversion = await asyncio.to_thread(self._opener.convert, item.entry)
+            with self._engine.loop_watch.paused():
+                self._opener.adopt(item.index, item.entry, conversion)
+        except CronCordError as error:
+            self._fail(error)
+            return
+        if conversion is not None:
+            _log.info("converted the data of an earlier release at Raft entry %d", item.index)
+            self.take_snapshot()  # so that the next start need not convert again
+        self._conversion = None
+        self._drain()
+
+    def _follow_opening(self) -> None:
+        """Note that the log is open or, as its leader, append the entry that opens it."""
+        if self._opened.is_set() or self._conversion is not None:
+            return
+        sent, term = self._opening_entry, self._engine.own_term(self._applier.applied_index)
+        is_open = self._opener.old is None
+        if sent is not None and (is_open or sent.term != term):
+            self._engine.forget(sent)
+            self._opening_entry = None
+        if is_open:
+            self._opened.set()
+            self._engine.allow_promotion()
+        elif term and self._opening_entry is None:
+            at, request_id = to_milliseconds(SystemClock().now()), os.urandom(REQUEST_ID_BYTES)
+            command = EnterLevel(at=at, by=f"node:{self._name}", level=LEVEL)
+            entry = wrap(request_id, encode_command(command))
+            self._opening_entry = Proposal(request_id, entry, term=term)
+            self._engine.submit(self._opening_entry)
 
     def _update_roster(self) -> None:
         """Pass membership changes in the replicated state to the engine."""
@@ -415,6 +484,8 @@ class RaftReplica:
         """Start writing a snapshot of the current state, so that the journal can be compacted."""
         if self._snapshot_task is not None:
             return  # one is already pending
+        if self._opener.old is not None:
+            return  # the state is still empty
         self._snapshot_index, self._snapshot_bytes = self._applier.applied_index, 0
         snapshot = self._snapshot(self._applier.applied_index, self._applier.capture())
         self._snapshot_task = asyncio.get_running_loop().create_task(snapshot)
@@ -430,6 +501,7 @@ class RaftReplica:
             self._snapshot_task = None
 
     def _notify(self) -> None:
+        self._follow_opening()
         status = self.status()
         for listener in tuple(self._status_listeners):
             try:

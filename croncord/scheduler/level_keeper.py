@@ -1,16 +1,10 @@
-"""Automatic increase of the cluster feature level once all nodes support the next one.
-
-Also registers the attributes of this node that feature level 1 cannot store.
-"""
+"""Automatic increase of the cluster feature level once all nodes support the next one."""
 
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-import msgspec
-
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError
 from croncord.state.cluster.feature_level import RaiseLevel, next_level
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -23,7 +17,7 @@ log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
 _RELEVANT_COMMANDS = (PutNode, PutView, RaiseLevel, RemoveNode)
-"""Commands after which the feature level may rise, or this node may have to update its record."""
+"""Commands after which the feature level may rise."""
 
 
 class LevelKeeper:
@@ -35,13 +29,11 @@ class LevelKeeper:
         name: str,
         replica: Replica,
         clock: Clock,
-        boot: str = "",
         before_rise: Callable[[], Awaitable[None]] = nothing_to_wait_for,
     ) -> None:
-        """`boot` identifies the host's current boot. Every member calls `before_rise`."""
+        """Every member calls `before_rise`."""
         self._before_rise = before_rise
         self._name = name
-        self._boot = boot
         self._replica = replica
         self._clock = clock
         self._wakeup = asyncio.Event()
@@ -58,9 +50,7 @@ class LevelKeeper:
                 try:
                     await self._act()
                 except CronCordError as error:
-                    log.info(
-                        "could not report or raise the cluster feature level: %s", error.message
-                    )
+                    log.info("could not raise the cluster feature level: %s", error.message)
                     await self._clock.sleep(RETRY_SECONDS)
                     self._wakeup.set()
         finally:
@@ -71,21 +61,8 @@ class LevelKeeper:
         if isinstance(command, _RELEVANT_COMMANDS):
             self._wakeup.set()
 
-    def _is_record_outdated(self) -> bool:
-        state = self._replica.state
-        me = state.nodes.get(self._name)
-        if me is None or me.joining:
-            return False
-        return me.level != LEVEL or (not me.boot and bool(self._boot))
-
     async def _act(self) -> None:
         state, status = self._replica.state, self._replica.status()
-        now = to_milliseconds(self._clock.now())
-        by = f"node:{self._name}"
-        if self._is_record_outdated():
-            me = state.nodes[self._name]
-            updated = msgspec.structs.replace(me, level=LEVEL, boot=self._boot, changed_at=now)
-            await self._replica.propose(PutNode(at=now, by=by, node=updated))
         level = next_level(state)
         are_all_known = state.nodes.keys() >= set(status.members)
         if level <= state.level or not are_all_known or not status.has_quorum:
@@ -93,5 +70,7 @@ class LevelKeeper:
         await self._before_rise()
         if status.role == "leader":
             now = to_milliseconds(self._clock.now())
-            await self._replica.propose(RaiseLevel(at=now, by=by, term=status.term, level=level))
+            await self._replica.propose(
+                RaiseLevel(at=now, by=f"node:{self._name}", term=status.term, level=level)
+            )
             log.info("the cluster feature level is now %d", self._replica.state.level)

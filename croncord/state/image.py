@@ -43,7 +43,7 @@ class _Head(msgspec.Struct, frozen=True, array_like=True):
 class _Slice(msgspec.Struct, frozen=True, array_like=True):
     table: str
     entries: dict[str, msgspec.Raw]
-    """Decoded one at a time: earlier releases wrote slices of many megabytes."""
+    """Decoded one at a time: a stored slice can have many megabytes."""
 
 
 _head_decoder = msgspec.msgpack.Decoder(_Head)
@@ -125,6 +125,20 @@ def decode_nodes(parts: Iterable[bytes]) -> list[Node]:
     _read_head(frames)
     slices = (part for part in map(_slice_decoder.decode, frames) if part.table == "nodes")
     return [_entry_decoders["nodes"].decode(it) for part in slices for it in part.entries.values()]
+
+
+def split_level(parts: Iterator[bytes]) -> tuple[int, bytes]:
+    """Read as far as a snapshot's feature level. Return it, and the bytes that were consumed."""
+    consumed: list[bytes] = []
+
+    def recorded() -> Iterator[bytes]:
+        for part in parts:
+            consumed.append(part)
+            yield part
+
+    stored = _read_head(_frames(recorded())).fields.get("level")
+    level = _defaults["level"] if stored is None else _field_decoders["level"].decode(stored)
+    return level, b"".join(consumed)
 
 
 def _read_head(frames: Iterator[bytes]) -> _Head:

@@ -11,11 +11,6 @@ import msgspec
 from croncord.state.command import Command
 from croncord.state.state import Outcome, R_co, Refusal
 
-_KINDS_BEFORE_0_5: Final = frozenset(
-    {"Calendar", "Job", "JoinToken", "Link", "Node", "Run", "Secret", "Token", "User"}
-    | {"WorkerKey", "WorkerPolicy", "tuple"}
-)
-"""Earlier releases decode by these names. They are only written, and a new type needs no entry."""
 _UNCHANGED: Final = "unchanged"
 
 
@@ -31,10 +26,7 @@ _decode = msgspec.msgpack.Decoder(_StoredOutcome).decode
 
 def encode_outcome(outcome: Outcome) -> bytes:
     """Encode an outcome identically on every node."""
-    name = type(outcome.value).__name__
-    kind = name if name in _KINDS_BEFORE_0_5 else "plain"
-    if outcome.is_unchanged:
-        kind = _UNCHANGED
+    kind = _UNCHANGED if outcome.is_unchanged else "plain"
     return _encode(_StoredOutcome(kind, outcome.refusal, msgspec.Raw(_encode(outcome.value))))
 
 

@@ -9,9 +9,15 @@ from typing import Literal, Protocol
 
 import msgspec
 
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, OLDEST_LEVEL
 from croncord.state.command import Command
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome, R_co
+
+AWAITED_CONVERSION = (
+    f"the cluster's data is from below feature level {OLDEST_LEVEL}, and is converted as soon as a "
+    f"majority of the members runs CronCord {FIRST_RELEASES[LEVEL]} or later"
+)
 
 
 class DisconnectedNode(msgspec.Struct, frozen=True):
@@ -81,6 +87,15 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     refusal: str = ""
     """Why this node's disk currently rejects writes. The node does not participate until that
     ends."""
+    has_old_log: bool = False
+    """Whether its log is from an earlier release and not converted yet. Its state is then empty."""
+
+    def why_unconverted(self) -> str:
+        """Say what a node with an old log waits for."""
+        missing = sorted(set(self.members) - set(self.reachable))
+        if not missing:
+            return AWAITED_CONVERSION
+        return f"{AWAITED_CONVERSION} (not upgraded or not running: {', '.join(missing)})"
 
     @property
     def counts(self) -> bool:

@@ -19,6 +19,8 @@ BASE, STATE, INFRASTRUCTURE, SCHEDULER, SERVICES, INTERFACES, FEATURE, PROGRAM =
 LAYERS = {
     "croncord": BASE,
     "croncord.state": STATE,
+    "croncord.upgrades": STATE,
+    "croncord.upgrades.start": PROGRAM,
     "croncord.raft": INFRASTRUCTURE,
     "croncord.node": INFRASTRUCTURE,
     "croncord.logs": INFRASTRUCTURE,
@@ -63,6 +65,7 @@ SYSTEM_ACCESS = (
     "croncord.text.os_errors",
     "croncord.text.regex_process",
     "croncord.text.regex_worker",
+    "croncord.upgrades",
 )
 """The only modules below the infrastructure that may use the clock or the operating system."""
 

@@ -29,7 +29,6 @@ from croncord.service.auth.sessions import seal_link, session_of
 from croncord.service.auth.users import sha256
 from croncord.state.auth.sessions import PutLink
 from croncord.state.auth.tokens import PutToken
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
 
@@ -95,7 +94,6 @@ def _found(cluster: Simulation, members: Sequence[Member]) -> None:
             changed_at=now,
         )
         cluster.do(PutNode(at=now, by=f"node:{name}", node=node))
-    cluster.do(RaiseLevel(at=now, by=by, term=cluster.term, level=LEVEL))
 
 
 def _let_admin_in(cluster: Simulation) -> Access:

@@ -20,29 +20,25 @@ from yarl import URL
 
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs
-from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.loading import load_settings
 from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings
 from croncord.daemon.container.rejoin import add_rejoin
 from croncord.daemon.data_dir import DataDir
+from croncord.daemon.recovery.own_backup import copy_of_stopped_node, write_or_stop
 from croncord.daemon.recovery.restore import add_restore
 from croncord.daemon.recovery.restore_plan import rejoin_advice
 from croncord.daemon.setup.cluster_init import add_init
 from croncord.daemon.setup.ownership import checked_place_of, service_user
 from croncord.daemon.setup.shrink import add_shrink
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
-from croncord.daemon.stored_ca import encrypted_ca
-from croncord.errors import Conflict, StoreError
+from croncord.errors import Conflict
 from croncord.features.backups.files import BEFORE_RECOVER
-from croncord.features.backups.rotation import write_backup
-from croncord.features.backups.state_copy import copy_for_backup
 from croncord.operations.nodes import return_command
 from croncord.raft.membership import last_entry, last_state, stand_alone, voters_of
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
-from croncord.text.os_errors import os_error_text
 
 _EXAMPLE = """example:
   croncord cluster recover
@@ -113,7 +109,7 @@ def recover(args: argparse.Namespace) -> int:
                 hint="Type the node's name at the prompt, or use --yes.",
             )
         if settings.backups:
-            backup = _back_up(settings, state, index, term)
+            backup = write_or_stop(settings, copy_of_stopped_node(settings, state), BEFORE_RECOVER)
             echo(f"Backed up this node's copy of the state to {backup}.")
         stand_alone(settings.data_dir, settings.name)
         record = node_dir.record()
@@ -141,26 +137,6 @@ def _next_steps(settings: Settings, members: list[str]) -> Iterator[str]:
         yield "2. Join each member again. Run its command here, and the printed one on its host:"
         yield from (f"     {return_command(it)}" for it in members)
     yield "3. Remove each member that will not return: croncord node remove NAME"
-
-
-def _back_up(settings: Settings, state: ClusterState, index: int, term: int) -> Path:
-    copy = copy_for_backup(
-        state,
-        node=settings.name,
-        index=index,
-        term=term,
-        at=to_milliseconds(SystemClock().now()),
-        encrypted_ca=encrypted_ca(DataDir(settings.data_dir)),
-        local=True,
-    )
-    try:
-        return write_backup(settings.backup_directory, copy, BEFORE_RECOVER)
-    except (OSError, StoreError) as error:
-        raise StoreError(
-            f"cannot write a backup to {settings.backup_directory}: {os_error_text(error)}; nothing was changed",
-            hint="Run the command with CRONCORD_BACKUP_DIR=DIR to use another directory, or with "
-            "CRONCORD_BACKUPS=false to recover without a backup.",
-        ) from None
 
 
 def _addresses(settings: Settings, node_dir: DataDir) -> dict[str, str]:

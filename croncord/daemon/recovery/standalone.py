@@ -84,7 +84,7 @@ async def run_until_startable(settings: Settings, advice: Advice, liveness: Watc
     if not problem:  # fail before the node reports to systemd that it has started
         check_essential_files(settings, advice)
     liveness.serving(lambda: f"running only autonomous jobs: {problem}")
-    return await _run_jobs(settings, vault, liveness, until=until_startable)
+    return await run_jobs(settings, vault, liveness, until=until_startable)
 
 
 async def _run_while_awaited(settings: Settings, note: RemovalNote, liveness: Watchdog) -> bool:
@@ -112,13 +112,13 @@ async def _run_while_awaited(settings: Settings, note: RemovalNote, liveness: Wa
         log.warning("%s", status)
         liveness.serving(lambda: status)
         vault = SecretVault(new_cluster_secret())  # autonomous jobs have no secrets
-        if not await _run_jobs(settings, vault, liveness, until=until_dismissed):
+        if not await run_jobs(settings, vault, liveness, until=until_dismissed):
             return False
     node_dir.store_removal(replace(note, disk="", is_awaited=False))
     return True
 
 
-async def _run_jobs(
+async def run_jobs(
     settings: Settings,
     vault: SecretVault,
     liveness: Watchdog,

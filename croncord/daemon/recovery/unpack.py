@@ -29,6 +29,7 @@ from croncord.state.audit import chained
 from croncord.state.image import decode_image
 from croncord.state.restoring import Restoring, on_disk_of
 from croncord.state.state import ClusterState
+from croncord.upgrades.old_log import OldLog, read_image
 
 PARTS: Final = ("raft", "ledger", "logs", "audit")
 """The subdirectories that a restore creates."""
@@ -52,15 +53,17 @@ def check_backup(path: Path, on_progress: ProgressCallback) -> tuple[ClusterStat
     reader = BackupReader(str(path))
     try:
         with open_backup(path) as file:
-            state, _requests = decode_image(
-                _state_parts(_frames(file, reader, on_progress, "checking"))
-            )
+            image = read_image(_state_parts(_frames(file, reader, on_progress, "checking")))
+        if isinstance(image, OldLog):
+            assert reader.header is not None, "a file with an end has a header"
+            image = decode_image([image.convert(raise_at=reader.header.at).image])
     except ValueError as error:
         version = reader.header.version if reader.header else "(unknown version)"
         raise StoreError(
             f"this version of CronCord cannot read {path}: {error}",
             hint=f"The backup was created by CronCord {version}. Restore it with that version or a later one.",
         ) from None
+    state, _requests = image
     return state, reader
 
 

@@ -153,9 +153,9 @@ class AutomaticBackups:
         try:
             if self._disk_call:
                 await asyncio.wait([self._disk_call])
-            header, fields = self._copy()
-            header = replace(header, local=not self._replica.status().has_quorum)
-            await self._save(StateCopy(header, fields), DAILY)
+            copy = self._copy()
+            header = replace(copy.header, local=not self._replica.status().has_quorum)
+            await self._save(copy._replace(header=header), DAILY)
         except (OSError, StoreError) as error:
             self._fail(os_error_text(error))
 

@@ -116,7 +116,7 @@ class BackupService:
             async for part in self._totals():
                 totals = msgspec.msgpack.encode(part)
                 yield await asyncio.to_thread(writer.frame, "rows", _NO_ROWS, 0, totals)
-            async for entries in self._entries(copy.fields.audit_head):
+            async for entries in self._entries(copy.audit_head):
                 body = msgspec.msgpack.encode(entries)
                 yield await _framed(writer, "audit", body, len(entries))
         yield writer.end(missing_logs=gaps["missing"], partial_logs=gaps["partial"])

@@ -4,16 +4,18 @@ It omits the session key, sign-in links, join tokens and request IDs. A restored
 own.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
 
 from croncord import __version__
+from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.backup_format import Header
 from croncord.state.image import encode_image
-from croncord.state.snapshot import StateFields, copy_state
+from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
 
 FRAME_BYTES: Final = 256 * 1024
@@ -21,12 +23,14 @@ FRAME_BYTES: Final = 256 * 1024
 
 class StateCopy(NamedTuple):
     header: Header
-    fields: StateFields
+    encode: Callable[[], Iterable[bytes]]
+    """Returns the image of the state."""
+    audit_head: ChainHead | None
 
     def frame_bodies(self) -> Iterator[bytes]:
         """Encode the state in parts of equal size: one job's versions can exceed a frame's limit."""
         waiting = bytearray()
-        for part in encode_image(self.fields, []):
+        for part in self.encode():
             waiting += part
             while len(waiting) >= FRAME_BYTES:
                 yield bytes(waiting[:FRAME_BYTES])
@@ -68,4 +72,4 @@ def copy_for_backup(
     fields = msgspec.structs.replace(
         copy_state(state), session_key=b"", links={}, join_tokens={}, ended_sessions={}
     )
-    return StateCopy(header, fields)
+    return StateCopy(header, partial(encode_image, fields, []), state.audit_head)

@@ -92,8 +92,7 @@ class Bootstrap(Reads, Membership):
         if not message["pristine"]:
             self.become_joiner()
             return
-        voters = list(self.members())
-        if message.get("voters", voters) != voters:  # releases up to 0.4.0 send no list
+        if message["voters"] != list(self.members()):
             self._note_other_list(node, message["voters"])
             return
         self._pristine.add(node.id)

@@ -43,6 +43,7 @@ class Histories(Removal):
     def recover(self) -> None:
         super().recover()
         self.transport.cluster_id = self.log.cluster_id
+        self.transport.level = self.log.level
 
     def follow_roster(self, roster: Roster) -> None:
         super().follow_roster(roster)
@@ -63,8 +64,7 @@ class Histories(Removal):
     def tick(self, timeout: float) -> None:
         """Update what the transport states in handshakes."""
         self.transport.is_leader = self.role == LEADER
-        # A node of an earlier release stops at a higher feature level, even that of another cluster.
-        self.transport.level = 1 if self._is_sole_voter() else self.log.level
+        self.transport.level = self.log.level
         super().tick(timeout)
 
     def send(self, node: Node, message: Message) -> None:
@@ -84,7 +84,7 @@ class Histories(Removal):
 
     def _shares_history(self, node: Node, message: Message) -> bool:
         ours = self.log.cluster_id
-        theirs = message.get("cluster", ours)  # releases up to 0.4.0 send no ID
+        theirs = message["cluster"]
         if theirs == ours:
             return True
         if theirs and ours:
@@ -119,7 +119,7 @@ class Histories(Removal):
         """Bind an empty disk to the leader's cluster before it stores an entry."""
         accepted = super()._accept_leader(node, message)
         if accepted and not self.log.cluster_id:
-            self._bind(message.get("cluster", ""))
+            self._bind(message["cluster"])
         return accepted
 
     def _on_foreign(self, node: Node, report: Message) -> None:

@@ -79,7 +79,7 @@ class Rollback(Bootstrap):
         accepted = super()._accept_leader(node, message)
         if accepted and "held" in message:
             self._acknowledged = message["held"]
-        acknowledged = message.get("acknowledged", 0)  # older releases omit the key
+        acknowledged = message.get("acknowledged", 0)
         if accepted and acknowledged > self.log.last_index and self.is_founded():
             _log.error(
                 "this node acknowledged Raft entry %d, but its journal ends at entry %d: its data was rolled back, "

@@ -14,13 +14,12 @@ During secret rotation, a node accepts a second secret. The server proves the on
 a client that also accepts that secret continues with it. Without a secret (loopback only), hellos
 are exchanged and frames are unencrypted.
 
-Above feature level 1, the level is appended to the protocol name. Release a8960ff rejects such a
-protocol, and later releases compare the level with the one they support.
+The feature level is appended to the protocol name, and a node stops if it does not support it. A
+node whose log has no known level yet, because it is empty or old, appends `none`.
 
-Earlier releases reject unknown hello fields, so later additions are in the nonce; the ephemeral key
-alone makes a hello unique. Its first 16 bytes are a marker, a flag for the leader and a hash of the
-cluster ID. They are random if the node has no ID yet, and up to release 0.4.0. The process's
-instance ID follows.
+A node rejects unknown hello fields, so the nonce carries the rest; the ephemeral key alone makes a
+hello unique. Its first 16 bytes are a marker, a flag for the leader and a hash of the cluster ID.
+They are random if the node has no ID yet. The process's instance ID follows.
 """
 
 import hashlib
@@ -38,8 +37,11 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from croncord.raft.entrylog import UNMARKED
+
 PROTOCOL: Final = "croncord-raft-1"
 _LEVEL_MARK: Final = ", level "
+_NO_LEVEL: Final = "none"
 HELLO_BYTES_MAX: Final = 1024
 TAG_BYTES: Final = 16
 PROOF_BYTES: Final = 32
@@ -65,14 +67,16 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """ID of the disk that holds the node's journal, used to reject removed nodes."""
 
     @property
-    def level(self) -> int:
-        """The cluster feature level that the node reports."""
+    def level(self) -> int | None:
+        """The cluster feature level that the node reports; None if it knows none yet."""
         level = self.protocol.partition(_LEVEL_MARK)[2]
-        return int(level) if level.isdecimal() else 1
+        if level == _NO_LEVEL:
+            return None
+        return int(level) if level.isdecimal() else UNMARKED
 
     @property
     def instance(self) -> str:
-        """The process's instance ID (see `DuplicateGuard`). Empty for releases up to 0.3.0."""
+        """The process's instance ID (see `DuplicateGuard`)."""
         return self.nonce[_NONCE_HEAD.size :].decode(errors="replace")
 
     @property
@@ -134,7 +138,7 @@ class Handshake:
         is_client: bool,
         disk: str = "",
         instance: str = "",
-        level: int = 1,
+        level: int | None = None,
         cluster_id: str = "",
         is_leader: bool = False,
         accepted: Sequence[bytes] = (),
@@ -147,7 +151,7 @@ class Handshake:
         public = self._private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
         self.hello = msgspec.msgpack.encode(
             Hello(
-                protocol=f"{PROTOCOL}{_LEVEL_MARK}{level}",
+                protocol=f"{PROTOCOL}{_LEVEL_MARK}{level or _NO_LEVEL}",
                 name=name,
                 address=address,
                 sealed=secret is not None,

@@ -25,7 +25,7 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     },
     "hello": {},
     "join": {"address": str, "incarnation": int, "wants": str},
-    "hello_ok": {"pristine": bool},
+    "hello_ok": {"pristine": bool, "voters": list},
     "admitted": {"term": int},
     "digest": {"index": int, "digest": str},
     "removed": {"term": int},
@@ -55,13 +55,10 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     },
     "snapshot_at": {"term": int, "index": int, "offset": int, "gap": bool},
 }
-_OPTIONAL_FIELDS: Final[dict[str, type | tuple[type, ...]]] = {
-    "acknowledged": int,
-    "held": dict,
-    "cluster": str,
-    "voters": list,
-}
-"""Fields that earlier releases omit and ignore. See `Rollback`, `Histories` and `Bootstrap`."""
+_OF_TRANSPORT: Final = frozenset({"ping", "gone", "connected", "duplicate"})
+"""All other messages name their sender's cluster; see `Histories`."""
+_OPTIONAL_FIELDS: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
+"""See `Rollback`."""
 _APPEND_BODY = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 _PROCESS: Final = [str, str, str, int, int]
 """A row of `processes`; see `duplicates.Process`."""
@@ -83,6 +80,8 @@ def decode(data: bytes) -> Message:
     if fields is None:
         raise ValueError("unknown message type")
     _check(message, fields)
+    if kind not in _OF_TRANSPORT:
+        _check(message, {"cluster": str})
     for name, field in _OPTIONAL_FIELDS.items():
         if name in message:
             _check(message, {name: field})

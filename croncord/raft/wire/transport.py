@@ -19,11 +19,12 @@ from pysyncobj.poller import createPoller
 from pysyncobj.transport import Transport
 
 from croncord.domain.divergence import unproven_check
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.errors import DuplicateMember
 from croncord.net.addresses import listen_hosts
 from croncord.raft.engine.membership import Member, voter
 from croncord.raft.engine.pysyncobj_base import Halted
+from croncord.raft.entrylog import UNMARKED
 from croncord.raft.wire.connection import Connection
 from croncord.raft.wire.duplicates import DuplicateGuard, Process, decode_process
 from croncord.raft.wire.handshake import Handshake, Hello
@@ -50,6 +51,7 @@ REPORT_SECONDS: Final = 1.0
 _QUIET_LOG_SECONDS: Final = 30.0
 _HAS_RIVAL: Final = "it is not the only process that runs under this name"
 _IS_FOREIGN: Final = "it belongs to a different cluster"
+_IS_NOT_UPGRADED: Final = "it runs an earlier release below feature level 7"
 _FOREIGN_SECONDS: Final = 10.0
 """How long a node of another cluster is reported after its last handshake."""
 
@@ -95,8 +97,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._ticked_at = time.monotonic()
         self.disk = ""
         """The disk ID that this node sends in its hello."""
-        self.level = 1
-        """The cluster feature level that this node sends in its hello."""
+        self.level = UNMARKED
+        """The feature level of this node's log."""
         self.cluster_id = ""
         self.is_leader = False
         self._foreign_at: dict[str, float] = {}
@@ -311,7 +313,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             address=self.advertised or self._listen,
             disk=self.disk,
             instance=self._instance,
-            level=self.level,
+            level=self.level if self.level >= OLDEST_LEVEL else None,
             cluster_id=self.cluster_id,
             is_leader=self.is_leader,
             secret=self._secret,
@@ -390,8 +392,11 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
 
     def _admit(self, connection: Connection, theirs: Hello) -> Node | None:
         """Admit a node of this cluster, replacing its older connection."""
-        if theirs.level > LEVEL:
+        if theirs.level is not None and theirs.level > LEVEL:
             self._unknown_level = theirs.level
+            return None
+        if self._is_not_upgraded(theirs):
+            self._log_failure(theirs.name, _IS_NOT_UPGRADED)
             return None
         if theirs.disk and theirs.disk in self._refused:
             self._dismiss(connection)
@@ -417,8 +422,15 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._onNodeConnected(node)
         return node
 
+    def _is_not_upgraded(self, theirs: Hello) -> bool:
+        """Whether it would stop at the entry with which this node, as a leader, opens the log."""
+        if self.level >= OLDEST_LEVEL or theirs.level is None or theirs.level >= OLDEST_LEVEL:
+            return False
+        # The only voter of 0.7.0 states no level, although its log has reached it.
+        return not (theirs.is_leader and theirs.level == UNMARKED)
+
     def _is_guarded(self, theirs: Hello) -> bool:
-        """Whether both sides identify their processes. Older releases reject messages about them."""
+        """Whether both sides identify their processes."""
         return bool(self._instance and theirs.instance and theirs.disk)
 
     def _guarded(self) -> list[tuple[Connection, Hello]]:

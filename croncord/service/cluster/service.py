@@ -297,6 +297,8 @@ class ClusterService:
     def not_ready(self) -> str:
         """Return why this node is not a caught-up member with a leader; empty if ready."""
         status = self._state_client.replica.status()
+        if status.has_old_log:
+            return status.why_unconverted()
         if status.refusal or not self.freshness().has_leader:
             return _why_no_leader(status)
         own = self._watch.view(self._name)

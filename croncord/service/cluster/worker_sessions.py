@@ -15,6 +15,7 @@ from typing import Final, Protocol, TypeVar
 
 import msgspec
 
+from croncord import __version__
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, Malformed, NoLeader, Unreachable, Unsupported
@@ -219,7 +220,7 @@ class ConnectedWorker:
     def __init__(
         self, sessions: WorkerSessions, greeting: Attach, send: SendMessage, peer: Peer
     ) -> None:
-        """Raise Conflict if another cluster admitted the worker, Malformed for an invalid greeting."""
+        """Raise Conflict for a worker of another cluster or an earlier release, or Malformed."""
         cluster_id = sessions.replica.state.cluster_id
         if greeting.cluster_id != cluster_id:
             raise Conflict(
@@ -227,6 +228,12 @@ class ConnectedWorker:
                 f"{sessions.name} ({cluster_id or 'not joined yet'})",
                 hint=f"To add {greeting.name} to this cluster, run `croncord join --replace-data` "
                 "there with a new join token.",
+            )
+        if greeting.level < (level := sessions.replica.state.level):
+            raise Conflict(
+                f"{greeting.name} runs a release that does not support cluster feature level {level}",
+                hint=f"Install CronCord {__version__} on {greeting.name}. The worker keeps its "
+                "identity, and then reports its runs.",
             )
         if max(len(greeting.instance), len(greeting.disk)) > TEXT_CHARACTERS_MAX:
             raise Malformed("the worker's process or disk ID is too long")

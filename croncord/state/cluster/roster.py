@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node, RemovedNode
 
 
@@ -20,7 +21,7 @@ class Roster(msgspec.Struct, frozen=True):
     """Last known Raft address of each node; newer than the one in the Raft log."""
     removed: Mapping[str, str]
     """Former node name by removed disk."""
-    level: int = 1
+    level: int = LEVEL
     """The cluster feature level. A release that does not support it must not participate."""
     cluster_id: str = ""
 
@@ -47,7 +48,7 @@ class Roster(msgspec.Struct, frozen=True):
 def roster_of(
     nodes: Mapping[str, Node],
     removed: Mapping[str, RemovedNode],
-    level: int = 1,
+    level: int = LEVEL,
     cluster_id: str = "",
 ) -> Roster:
     """Build the roster from the state's tables. Workers are excluded."""
