@@ -86,7 +86,9 @@ class Histogram:
         return Family(name, "histogram", about, list(self._samples()))
 
     def _samples(self) -> Iterator[Sample]:
-        counts, total, below = tuple(self._counts), self._sum, 0
+        counts = tuple(self._counts)
+        total = self._sum
+        below = 0
         for bound, count in zip((*self._bounds, float("inf")), counts, strict=True):
             below += count
             yield Sample(below, {"le": _number(bound)}, "_bucket")

@@ -143,7 +143,8 @@ def _no_match(
         if args.group:
             hint += " To select a job, use --job NAME."
         return NotFound("no open failure matches", hint=hint)
-    first, name = others[0], shlex.quote(others[0].job)
+    first = others[0]
+    name = shlex.quote(others[0].job)
     subject = (
         f"the failure of {first.job} is" if len(others) == 1 else f"{len(others)} failures are"
     )

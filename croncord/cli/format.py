@@ -119,7 +119,8 @@ def clip(text: str, columns: int) -> str:
     """Truncate the text to that many terminal columns, ending with `…` if it was cut."""
     if width(text) <= columns:
         return text
-    kept, used = "", 0
+    kept = ""
+    used = 0
     for c in text:
         if used + _columns(c) > columns - 1:
             break

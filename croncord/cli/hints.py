@@ -287,7 +287,8 @@ def _with_other_argument(
     if unknown not in words:  # argparse has split `-ab`
         return
     at = len(words) - 1 - words[::-1].index(unknown)
-    before, after = words[:at], words[at + 1 :]
+    before = words[:at]
+    after = words[at + 1 :]
     if unknown.startswith("-"):
         yield from _with_other_option(command, before, unknown, after)
         return

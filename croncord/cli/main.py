@@ -212,7 +212,8 @@ def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
 def _parser_for(words: list[str], nouns: Nouns, root: Parser) -> Parser:
     """Return the parser of the command's noun. Exit with a hint if there is no such command."""
     names = _names(nouns)
-    noun, verb = words[0], "".join(words[1:2])
+    noun = words[0]
+    verb = "".join(words[1:2])
     if noun not in names:
         root.fail(f"unknown command {noun!r}", _commands(nouns).hint(words, root.program))
     parser = noun_parser(nouns[names[noun]], "" if verb.startswith("-") else verb)

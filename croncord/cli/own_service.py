@@ -18,7 +18,8 @@ def own_service() -> HealthCheck | None:
     unit = unit_properties(
         "LoadState", "ActiveState", "Result", "InvocationID", "NRestarts", "StatusText"
     )
-    state, result = unit.get("ActiveState"), unit.get("Result")
+    state = unit.get("ActiveState")
+    result = unit.get("Result")
     if unit.get("LoadState") != "loaded" or state in ("active", "reloading"):
         return None
     if result != "success":
@@ -33,7 +34,8 @@ def own_service() -> HealthCheck | None:
     if state == "deactivating":
         return HealthCheck("service", "bad", f"{_UNIT} is stopping", _LOG)
     # Each start resets the result, so the cause of a restart is in the previous start's log.
-    restarts, status = unit.get("NRestarts", "0"), unit.get("StatusText")
+    restarts = unit.get("NRestarts", "0")
+    status = unit.get("StatusText")
     if restarts != "0" and not status and (error := _last_error((f"--unit={_UNIT}",))):
         return error
     message = f"{_UNIT} is starting" + (f": {status}" if status else "")

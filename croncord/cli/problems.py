@@ -61,7 +61,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     acknowledge.add_argument(
         "--any-error", action="store_true", help="stay acknowledged if the job fails in another way"
     )
-    about, example = "undo an acknowledgment", "croncord problem unacknowledge backup"
+    about = "undo an acknowledgment"
+    example = "croncord problem unacknowledge backup"
     _add_target(add_verb(verbs, "unacknowledge", connected(_unacknowledge), about, example=example))
     about = "rerun a job's open failures, acknowledged or not"
     example = "croncord problem rerun backup"
@@ -261,7 +262,8 @@ def _print_problems(found: ops.OpenProblemPage) -> None:
     for it in found.items:
         consequences.get(it.caused_by, causes).append(it)
     for it in causes:
-        heading, caused = fmt.printable(f"{it.name} {it.summary}"), consequences[it.key]
+        heading = fmt.printable(f"{it.name} {it.summary}")
+        caused = consequences[it.key]
         is_acknowledged = all(each.acknowledged_at for each in (it, *caused))
         echo(heading if is_acknowledged else paint(heading, "yellow"))
         # A job's name selects its only problem.

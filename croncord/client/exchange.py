@@ -178,7 +178,8 @@ async def _gunzipped(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None
     """Decompress in pieces of limited size. A body may consist of several gzip members."""
     member = None
     async for piece in pieces:
-        data, is_full = piece, False
+        data = piece
+        is_full = False
         while data or is_full:
             if member is None or member.eof:
                 member = zlib.decompressobj(_GZIP)

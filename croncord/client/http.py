@@ -106,7 +106,8 @@ class Transport:
     ) -> AsyncIterator[Reply[T]]:
         """Yield the pages of a list, up to `at_most` items in total."""
         request = _request(operation, given)
-        count, cursor = 0, ""
+        count = 0
+        cursor = ""
         while at_most is None or count < at_most:
             limit = _PAGE if at_most is None else min(_PAGE, at_most - count)
             query = {**request.query, "limit": limit, "cursor": cursor}
@@ -243,7 +244,9 @@ class Transport:
 
     def _error_of(self, request: Request, answer: Answer) -> CronCordError:
         """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
-        url, status, body = answer.url, answer.status, answer.body
+        url = answer.url
+        status = answer.status
+        body = answer.body
         proxy = self._connection.proxy_for(url) if url.scheme == "http" else None
         if not proxy or not (status in (401, 403) or status >= 500) or is_problem(body):
             error = error_of(status, body, str(url), f"{request.method} {request.path}")

@@ -51,7 +51,8 @@ async def send(
     headers: Mapping[str, str] | None = None,
 ) -> AsyncIterator[Response]:
     """Yield the node's response. Raises NotSent or ResponseLost. Redirects are not followed."""
-    url, proxy = target(node, request.path, request.query), connection.proxy_for(node)
+    url = target(node, request.path, request.query)
+    proxy = connection.proxy_for(node)
     forwarder = proxy if url.scheme == "http" else None
     token = connection.token_for(node)
     with ExitStack() as resources:

@@ -28,7 +28,8 @@ async def read_events(pieces: AsyncIterable[bytes]) -> AsyncGenerator[Event, Non
 
 def _event(block: bytes) -> Event | None:
     """Parse an event; None for a keep-alive comment."""
-    kind, event_id = "message", ""
+    kind = "message"
+    event_id = ""
     data: list[str] = []
     for line in block.decode("utf-8", errors="replace").split("\n"):
         name, _, value = line.partition(":")

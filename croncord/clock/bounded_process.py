@@ -23,7 +23,8 @@ class LimitReached(Exception):
 
     def __init__(self, stdout: bytes, stderr: bytes) -> None:
         super().__init__()  # the output may be secret
-        self.stdout, self.stderr = stdout, stderr
+        self.stdout = stdout
+        self.stderr = stderr
 
 
 class TimedOut(LimitReached):
@@ -106,7 +107,8 @@ class _Child(asyncio.SubprocessProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.SubprocessTransport)
-        self._transport, self.has_started = transport, True
+        self._transport = transport
+        self.has_started = True
         if transport.is_closing():  # cancelled during the start: asyncio kills only the process
             self._kill_group()
 

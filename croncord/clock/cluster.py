@@ -75,7 +75,8 @@ def judge(
     All times are origins. Each clock has one vote. The previous time also has one while the step is
     recent (`is_new`), and it wins a tie.
     """
-    system_votes, previous_votes = 1 + len(_near(system_origin, others)), 0
+    system_votes = 1 + len(_near(system_origin, others))
+    previous_votes = 0
     if abs(system_origin - kept) > TOLERANCE:
         previous_votes = is_new + len(_near(kept, others))
     elsewhere = max((_near(other, others) for other in others), key=len, default=[])
@@ -194,7 +195,8 @@ class ClusterClock:
         return to_milliseconds(origin + timedelta(seconds=self.machine.boottime()))
 
     def _judge(self, system_origin: datetime) -> None:
-        before, boottime = self._origin, self.machine.boottime()
+        before = self._origin
+        boottime = self.machine.boottime()
         if abs(system_origin - before) <= TOLERANCE:
             self._set_at = None
         elif self._set_at is None:
@@ -209,7 +211,8 @@ class ClusterClock:
             self.times_set_back += 1
             self.passed_over = None
         self._log_change(system_origin, verdict, step)
-        self._origin, self._verdict = verdict.origin, verdict
+        self._origin = verdict.origin
+        self._verdict = verdict
 
     def _log_change(self, system_origin: datetime, verdict: Verdict, step: timedelta) -> None:
         was_right = self._verdict.is_of_machine

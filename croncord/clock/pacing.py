@@ -86,7 +86,8 @@ class ReadBudget:
         if self._is_busy:
             return False
         loop = asyncio.get_running_loop()
-        self._is_busy, self._slice_began = True, loop.time()
+        self._is_busy = True
+        self._slice_began = loop.time()
         loop.call_soon(self._end_slice, loop, context=Context())
         return True
 
@@ -100,7 +101,8 @@ class ReadBudget:
         self._slice_began = loop.time()
 
     def _end_slice(self, loop: asyncio.AbstractEventLoop) -> None:
-        now, began = loop.time(), self._slice_began
+        now = loop.time()
+        began = self._slice_began
         self._slice_began = None
         if began is not None:
             used = now - began

@@ -17,7 +17,8 @@ def parse_allowed_volumes(entries: Iterable[str]) -> dict[Path, bool]:
     allowed: dict[Path, bool] = {}
     for text in filter(_is_path, entries):
         name, _, mode = text.partition(":")
-        path, is_read_only = Path(name), mode == "ro"
+        path = Path(name)
+        is_read_only = mode == "ro"
         if not text.isprintable() or mode not in ("", "ro", "rw"):
             raise ConfigError(
                 f"container_volume: {text!r} is not an absolute path with an optional :ro",

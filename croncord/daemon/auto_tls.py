@@ -151,7 +151,8 @@ class AutoTls:
 
     def renew(self, at: datetime) -> bool:
         """Issue a new certificate if one is due, and return whether it was. Raises OSError."""
-        name, present = self._settings.name, b""
+        name = self._settings.name
+        present = b""
         with suppress(FileNotFoundError):
             present = self.files.cert.read_bytes()
         if not needs_renewal(present, self._ca, name, self._hosts, at, days=RENEW_DAYS):

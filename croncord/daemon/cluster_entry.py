@@ -79,7 +79,9 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
         node_dir.store_cluster_record(msgspec.structs.replace(record, awaits_first_start=False))
     elif not founders and not node_dir.has_journal and knows_whom_to_ask:
         answer = await join(settings, node_dir, clock)
-        secret, others, record = answer.secret, answer.members, node_dir.record()
+        secret = answer.secret
+        others = answer.members
+        record = node_dir.record()
     elif settings.join and has_own_cluster:
         await _check_token_is_usable(settings, node_dir)
         await _check_same_cluster(settings, record, clock, secret)
@@ -155,7 +157,8 @@ async def _check_same_cluster(
                 other = (await peers.status(url)).cluster_id
                 cluster = f"cluster {other}"
             except RefusedCall:
-                other, cluster = "unknown", "a cluster with a different secret"
+                other = "unknown"
+                cluster = "a cluster with a different secret"
             except CronCordError:
                 continue  # unreachable, or an older release that does not report its cluster
             if other and other != record.cluster_id:
@@ -345,7 +348,8 @@ class MembershipWatch:
     def _check(self) -> None:
         if self._has_left:
             return
-        status, state = self._replica.status(), self._replica.state
+        status = self._replica.status()
+        state = self._replica.state
         if status.is_expelled:
             self._has_left = True
             self._standing.leave(

@@ -267,7 +267,8 @@ class Daemon(BackgroundTasks):
 
     async def _wait_for_conversion(self) -> bool:
         """Run only probes and autonomous jobs until the log is open. Return False after a signal."""
-        replica, settings = self._replica, self._settings
+        replica = self._replica
+        settings = self._settings
         log.warning("waiting: %s", AWAITED_CONVERSION)
         self._probes.not_ready = lambda: replica.status().why_unconverted()
         with self.liveness.waiting(f"waiting: {AWAITED_CONVERSION}"):
@@ -348,7 +349,9 @@ class Daemon(BackgroundTasks):
         ).start()
 
     def _start_background_tasks(self) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
+        settings = self._settings
+        clock = self._clock
+        replica = self._replica
         outputs = self._stores.maintain()
         self._measures += [
             outputs.metric_families,
@@ -384,7 +387,9 @@ class Daemon(BackgroundTasks):
         self._on_stop(lambda: self._execution.agent.drain(timeout_seconds=DRAIN_SECONDS))
 
     def _start_backups(self) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
+        settings = self._settings
+        clock = self._clock
+        replica = self._replica
         self._backups = AutomaticBackups(
             settings.backup_directory,
             replica=replica,
@@ -399,7 +404,9 @@ class Daemon(BackgroundTasks):
             self._supervise("backups", self._backups.run)
 
     def _start_agent(self, clock_watch: ClockWatch, outputs: LogMaintenance) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
+        settings = self._settings
+        clock = self._clock
+        replica = self._replica
         disk_check = self._stores.disk_check()
         instance = instance_id(settings.data_dir)
         identity = MemberIdentity(
@@ -433,7 +440,9 @@ class Daemon(BackgroundTasks):
             counts=lambda: replica.status().counts,
             certificate_end=self._tls.expires_at,
         )
-        agent, probe, files = execution.agent, execution.probe, execution.files
+        agent = execution.agent
+        probe = execution.probe
+        files = execution.files
         execution.journal.open()
         self._stack.callback(execution.journal.close)
         self._close_store = execution.store.close
@@ -451,7 +460,9 @@ class Daemon(BackgroundTasks):
         self._execution = execution
 
     def _start_scheduler(self) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
+        settings = self._settings
+        clock = self._clock
+        replica = self._replica
         zones = ZoneKeeper(name=settings.name, replica=replica, clock=clock)
         self._in_background("time-zones", zones.run())
         self._dispatcher = Dispatcher(
@@ -466,7 +477,9 @@ class Daemon(BackgroundTasks):
         self._supervise("staged-parts", StagingCleaner(replica, clock).run)
 
     def _start_status_reports(self) -> None:
-        settings, clock, replica = self._settings, self._clock, self._replica
+        settings = self._settings
+        clock = self._clock
+        replica = self._replica
         reporter = Reporter(
             name=settings.name,
             replica=replica,
@@ -680,7 +693,8 @@ class Daemon(BackgroundTasks):
 
     def _leave(self) -> None:
         self._close_store()
-        name, is_worker = self._settings.name, self._node_dir.is_worker_dir
+        name = self._settings.name
+        is_worker = self._node_dir.is_worker_dir
         if is_worker:
             self._node_dir.delete_delegations()  # a write may have brought the file back
             self._say(f"{name} is now a worker")

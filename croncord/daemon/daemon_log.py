@@ -156,8 +156,10 @@ def _shorten_bad_request_record(record: logging.LogRecord) -> bool:
     error = record.exc_info[1] if record.exc_info else None
     if type(error).__module__ == "aiohttp.http_exceptions":
         record.exc_info = None
-        record.levelno, record.levelname = logging.INFO, "INFO"
-        record.msg, record.args = f"{record.getMessage()}: not a valid HTTP request", ()
+        record.levelno = logging.INFO
+        record.levelname = "INFO"
+        record.msg = f"{record.getMessage()}: not a valid HTTP request"
+        record.args = ()
     return True
 
 

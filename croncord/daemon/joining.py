@@ -40,7 +40,9 @@ class _Refused(Exception):
 
     def __init__(self, message: str, *, hint: str, status: int) -> None:
         super().__init__(message)
-        self.message, self.hint, self.status = message, hint, status
+        self.message = message
+        self.hint = hint
+        self.status = status
 
     @property
     def may_end(self) -> bool:

@@ -70,7 +70,8 @@ class LogLevelControl:
         return min(LOOK_SECONDS, left)
 
     def _seconds_until(self, until: datetime) -> float:
-        seconds, now = (until - self._clock.now()).total_seconds(), self._clock.monotonic()
+        seconds = (until - self._clock.now()).total_seconds()
+        now = self._clock.monotonic()
         if self._expiry is None or self._expiry[0] != until:
             self._expiry = (until, now + seconds)
         return min(seconds, self._expiry[1] - now)

@@ -107,7 +107,8 @@ class Renewal:
 
     def track_certificate(self, tls: NodeTls | None, auto: "AutoTls | None" = None) -> None:
         """Reload this certificate from now on, and renew it if it is automatic."""
-        self._tls, self._auto = tls, auto
+        self._tls = tls
+        self._auto = auto
         write_cli_ca(self._data_dir, tls)
 
     def listen(self) -> None:

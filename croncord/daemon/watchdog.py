@@ -31,7 +31,8 @@ class Watchdog:
         self._clock = clock
         self._is_working: Callable[[], bool] = lambda: True
         self._describe: Callable[[], str] = lambda: "starting"
-        self._waits_for, self._waits_since = "", 0.0
+        self._waits_for = ""
+        self._waits_since = 0.0
         self._was_working = True
 
     def watch(self, is_working: Callable[[], bool]) -> None:

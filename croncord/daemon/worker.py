@@ -92,7 +92,8 @@ async def serve_worker(
                 await _join(settings, node_dir)
             _store_identity(settings, node_dir)
             log.info("starting CronCord %s as worker %s", __version__, settings.name)
-            environment, worker = dict(os.environ), Worker(settings, node_dir, echo, reread)
+            environment = dict(os.environ)
+            worker = Worker(settings, node_dir, echo, reread)
             probes.not_ready = worker.not_ready
             status = await worker.run()
     if worker.starts_again:
@@ -142,7 +143,8 @@ class _LazyVault:
     """A vault that defers its imports until the first job with secrets."""
 
     def __init__(self, secret: bytes, accepted: Sequence[bytes]) -> None:
-        self._secret, self._accepted = secret, accepted
+        self._secret = secret
+        self._accepted = accepted
 
     @cached_property
     def _vault(self) -> Vault:
@@ -232,7 +234,8 @@ class Worker:
             ended_run=self._attachment.ended_run,
             instance=instance,
         )
-        self._agent, self._probe = self._execution.agent, self._execution.probe
+        self._agent = self._execution.agent
+        self._probe = self._execution.probe
         self._attachment.on_file_watches = self._execution.files.update
         self._attachment.on_python_shim_expected = self._execution.runner.expect_python_shims
         self._attachment.on_duplicate = duplicate.update
@@ -249,8 +252,10 @@ class Worker:
 
     def _read_credentials(self) -> WorkerCredentials:
         """Return the credentials. Raises ConfigError if they do not suffice for the node's role."""
-        settings, node_dir = self._settings, self._node_dir
-        key, secret = node_dir.worker_key(), cluster_secret(settings, node_dir)
+        settings = self._settings
+        node_dir = self._node_dir
+        key = node_dir.worker_key()
+        secret = cluster_secret(settings, node_dir)
         if key is None and secret is None:
             raise ConfigError(
                 "this worker has no key of its own, and was started without the cluster secret",
@@ -272,7 +277,8 @@ class Worker:
         )
 
     def _delete_secret(self) -> bool:
-        given, stored = self._settings.secret_file, self._node_dir.secret_file
+        given = self._settings.secret_file
+        stored = self._node_dir.secret_file
         if given is None or given.resolve() != stored.resolve():
             stored.unlink(missing_ok=True)
         return given is None
@@ -403,7 +409,8 @@ class Worker:
 
     def _load_tls(self) -> None:
         """Load the CA, and the certificate if the worker has no key yet. Raises ConfigError."""
-        settings, stored = self._settings, self._node_dir.authority_file
+        settings = self._settings
+        stored = self._node_dir.authority_file
         authority = settings.tls_ca or (stored if stored.exists() else None)
         copy_hint = f"Copy DATA_DIR/ca.pem from a member to {stored}, and start the worker again."
         if authority is None:
@@ -412,9 +419,11 @@ class Worker:
                     f"the cluster requires TLS, but {stored} is missing", hint=copy_hint
                 )
             return
-        name, path = "tls_ca", authority
+        name = "tls_ca"
+        path = authority
         try:
-            with_key, without_key = verifying_context(authority), None
+            with_key = verifying_context(authority)
+            without_key = None
             if self._credentials.key is None:
                 if settings.tls_cert is None or settings.tls_key is None:
                     raise ConfigError(
@@ -423,7 +432,8 @@ class Worker:
                         "Create it with `croncord cluster init-tls` on the host that has the cluster's "
                         "CA, then start the worker with --tls-cert and --tls-key.",
                     )
-                name, path = "tls_cert", settings.tls_cert
+                name = "tls_cert"
+                path = settings.tls_cert
                 without_key = calling_context(settings.tls_cert, settings.tls_key, authority)
         except (ssl.SSLError, OSError) as error:
             hint = (
@@ -435,7 +445,8 @@ class Worker:
                 f"{name}: {path} cannot be used: {os_error_text(error)}",
                 hint=chown_hint(path) or hint,
             ) from None
-        self._tls, self._tls_without_key = with_key, without_key
+        self._tls = with_key
+        self._tls_without_key = without_key
         self._expiries = ca_expiries(with_key)
 
     def _reload_tls(self) -> None:

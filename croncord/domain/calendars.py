@@ -144,7 +144,8 @@ def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
     if local.utcoffset() != local.replace(fold=1 - local.fold).utcoffset():
         return instant  # in the repeated hour of a DST change
     wall = local.replace(tzinfo=None)
-    first, is_allowed = wall.date(), spec.kind == "allowed"
+    first = wall.date()
+    is_allowed = spec.kind == "allowed"
     for day, hours in named_hours(spec, first, DAYS_AHEAD):
         for part in hours:
             if part.start > wall:
@@ -237,7 +238,8 @@ def _time(text: str) -> time:
 def _covers_day(spec: CalendarSpec, day: date) -> bool:
     if WEEKDAYS[day.weekday()] in spec.weekdays:
         return True
-    full, yearly = day.isoformat(), f"{day:%m-%d}"
+    full = day.isoformat()
+    yearly = f"{day:%m-%d}"
     for text in spec.dates:
         first, _, last = text.partition("/")
         if first == yearly or first <= full <= (last or first):

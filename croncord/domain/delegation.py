@@ -119,7 +119,8 @@ class Delegation(Value, frozen=True, kw_only=True):
 
     def early_entries(self, entries: Iterable["Entry"], now: datetime) -> list["Entry"]:
         """Return those that started early by the cluster's clock, and are to get records now."""
-        first, last = max(now + PROMPT, self.reported_until), now + timedelta(hours=REPEATED_HOURS)
+        first = max(now + PROMPT, self.reported_until)
+        last = now + timedelta(hours=REPEATED_HOURS)
         started = {it.time: it for it in entries if it.has_started and first < it.time <= last}
         new = sorted(started.keys() - set(self.early))
         return [started[it] for it in new[: EARLY_MAX - len(self.early)]]
@@ -168,7 +169,8 @@ class Entry(Value, frozen=True, kw_only=True):
 def run_of(job: Job, node: str, target: str, shard: tuple[int, int], entry: Entry) -> Run:
     """Return the pending record of an entry, for both its script and the run history."""
     trigger = Trigger.CATCH_UP if entry.action in ("caught_up", "returned") else Trigger.SCHEDULE
-    defaults, given = job.spec.default_parameter_values(), entry.parameters or {}
+    defaults = job.spec.default_parameter_values()
+    given = entry.parameters or {}
     # A worker must not pass its own values to a rerun on another node.
     known = {(it.name, value) for it in job.spec.parameters for value in it.by_schedule.values()}
     return Run(

@@ -37,7 +37,8 @@ S = TypeVar("S", bound=msgspec.Struct)
 ERRORS_MAX = 50
 """Maximum number of reported errors; a malicious body could cause millions."""
 
-_FIRST_YEAR, _END_YEAR = 1970, 2199
+_FIRST_YEAR = 1970
+_END_YEAR = 2199
 _PLAIN = frozenset({str, int, float, bool, types.NoneType})
 _PATTERNS = types.MappingProxyType(
     {

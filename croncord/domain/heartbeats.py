@@ -47,7 +47,8 @@ def excused_until(
     The times in a pause need none. But of the pauses that are shorter than the job's limit, only
     one excuses times: a daily minute at the time of the ping must not hide that the pings have ended.
     """
-    after, limit = start, timedelta(seconds=job.spec.late_after_seconds or 0)
+    after = start
+    limit = timedelta(seconds=job.spec.late_after_seconds or 0)
     has_short_pause = False
     for begin, end in timer_of(alert_state).pauses:
         tick = next(_owed_times(job, calendars, start, after), None)

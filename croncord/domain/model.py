@@ -419,7 +419,8 @@ class JobSpec(Value, frozen=True, kw_only=True):
 
     def with_upstream_renamed(self, names: Mapping[str, str]) -> "JobSpec":
         """Return the definition with new names, given by the old ones, for its upstream jobs."""
-        replace, source = msgspec.structs.replace, self.for_each.from_job
+        replace = msgspec.structs.replace
+        source = self.for_each.from_job
         return replace(
             self,
             after=tuple(replace(it, job=names.get(it.job, it.job)) for it in self.after),
@@ -557,7 +558,8 @@ class Job(Value, frozen=True, kw_only=True):
 
 def join_names(names: Iterable[str]) -> str:
     """Return the first few names, sorted, and the number of remaining ones."""
-    first, more = sorted(names), ""
+    first = sorted(names)
+    more = ""
     if len(first) > _NAMED:
         more = f" and {len(first) - _NAMED} more"
     return ", ".join(first[:_NAMED]) + more

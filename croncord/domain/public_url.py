@@ -51,7 +51,8 @@ class PublicAddress(NamedTuple):
 
     def is_at(self, host: str, *, with_port: bool = True) -> bool:
         """Return whether a Host header matches. Many proxies omit the port."""
-        own, other = host_and_port(self.host), host_and_port(host)
+        own = host_and_port(self.host)
+        other = host_and_port(host)
         if own is None or other is None or own[0] != other[0]:
             return False
         default = DEFAULT_PORTS[self.scheme]
@@ -62,7 +63,8 @@ def host_and_port(host: str) -> tuple[str, int] | None:
     """Return the name and port (0 if absent) of a Host header; None if it is invalid."""
     try:
         parts = urlsplit(f"//{host}")
-        name, port = parts.hostname or "", parts.port or 0
+        name = parts.hostname or ""
+        port = parts.port or 0
     except ValueError:
         return None
     if not name or parts.path or parts.query or parts.fragment or parts.username is not None:
@@ -79,7 +81,8 @@ def public_address(url: str) -> PublicAddress | None:
 def public_url_error(url: str) -> str:
     """Return the error message for an invalid public URL; empty if it is valid."""
     try:
-        parts, host = urlsplit(url), host_and_port(urlsplit(url).netloc)
+        parts = urlsplit(url)
+        host = host_and_port(urlsplit(url).netloc)
     except ValueError:
         host = None
     if host is None or parts.scheme not in DEFAULT_PORTS or not url.isprintable() or " " in url:

@@ -100,7 +100,8 @@ class _Scanner:
     def __init__(self, text: str, *, is_json: bool) -> None:
         self._is_json = is_json
         self._tokens = self._split(text)
-        self.ahead, self.line = "", 1
+        self.ahead = ""
+        self.line = 1
         self.advance()
 
     def _split(self, text: str) -> Iterator[tuple[str, int]]:
@@ -161,7 +162,8 @@ class _Scanner:
             self._scalar()
 
     def _scalar(self) -> None:
-        line, words = self.line, []
+        line = self.line
+        words = []
         while self.is_word() or self.ahead == ":":
             words.append(self.ahead)
             self.advance()

@@ -110,7 +110,8 @@ def spec_differences(before: JobSpec | None, after: JobSpec) -> Iterator[Differe
 
 def _differences(before: dict[str, Any], after: dict[str, Any]) -> Iterator[Difference]:
     for field in dict.fromkeys([*before, *after]):
-        old, new = before.get(field), after.get(field)
+        old = before.get(field)
+        new = after.get(field)
         if old != new:
             yield Difference(field, old, new)
 

@@ -42,7 +42,9 @@ class FileError(Exception):
 
     def __init__(self, message: str, *, line: int = 0, hint: str = "") -> None:
         super().__init__(message)
-        self.message, self.line, self.hint = message, line, hint
+        self.message = message
+        self.line = line
+        self.hint = hint
 
 
 @dataclass(frozen=True)
@@ -254,7 +256,8 @@ class _Reader:
         return self._result.errors or self._result.definitions[0]
 
     def _add_job_file(self, file: str, entries: Sequence[_Entry]) -> bool:
-        size_before, self._scripts_of_file = self._size, set()
+        size_before = self._size
+        self._scripts_of_file = set()
         if not all(map(self._add, entries)):
             return False
         self._result.summaries[file] = FileSummary(
@@ -354,7 +357,8 @@ class _Reader:
 
 
 def _entries(file: str, data: bytes) -> Iterator[_Entry]:
-    text, kind = normalize_newlines(_text(data)), format_of(file) or "TOML"
+    text = normalize_newlines(_text(data))
+    kind = format_of(file) or "TOML"
     if len(text) > SCRIPT_BYTES_MAX and not _CODE_FIELD.search(text):
         raise FileError("defines no jobs", hint="Keep data files apart from the job files.")
     try:

@@ -105,7 +105,9 @@ class _Tree:
         read: Callable[[str], bytes],
         link_target: Callable[[str], str | None],
     ) -> None:
-        self.paths, self.links, self._read = paths, links, read
+        self.paths = paths
+        self.links = links
+        self._read = read
         self._link_target = link_target
         self._by_lowercase = {it.lower(): it for it in paths}
 

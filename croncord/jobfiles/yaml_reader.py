@@ -128,7 +128,8 @@ class _Builder:
         if isinstance(event, _Collection):
             self._count(event.size)
             return event.value, event.lines
-        size_before, lines = self._size, Lines(event.start_mark.line + 1)
+        size_before = self._size
+        lines = Lines(event.start_mark.line + 1)
         self._count(1)
         if event.tag not in _TAGS:
             raise ValueError(f"line {lines.line}: tags such as {event.tag!r} are not supported")
@@ -167,7 +168,8 @@ class _Builder:
 
 def _merge(mapping: dict[str, Any], lines: Lines) -> None:
     """Replace the merge key. The mapping's own keys take precedence, then earlier mappings."""
-    value, merged = mapping.pop(_MERGE_KEY), lines.keys.pop(_MERGE_KEY)
+    value = mapping.pop(_MERGE_KEY)
+    merged = lines.keys.pop(_MERGE_KEY)
     bases = zip(value, merged.items, strict=True) if isinstance(value, list) else [(value, merged)]
     for base, base_lines in bases:
         if not isinstance(base, dict):

@@ -40,7 +40,8 @@ class AgeClock:
     def now(self) -> datetime:
         boottime = self._clock.machine.boottime()
         limit = self._reached + timedelta(seconds=PACE * (boottime - self._read_at))
-        self._reached, self._read_at = min(self._clock.now(), limit), boottime
+        self._reached = min(self._clock.now(), limit)
+        self._read_at = boottime
         if boottime - self._written_at >= WRITE_SECONDS:
             self._written_at = boottime
             self._save()

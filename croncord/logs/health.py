@@ -39,7 +39,8 @@ class LogHealth:
         """Yield the problems, and the logs that this node gave up because they were deleted."""
         totals = self._local.gaps.totals
         for reason, (cause, advice) in _PROBLEMS.items():
-            runs, latest = totals[reason].runs, totals[reason].latest
+            runs = totals[reason].runs
+            latest = totals[reason].latest
             if runs:
                 is_recent = latest is not None and self._clock.now() - latest < ALARM_TIME
                 message = f"logs of {_runs(runs)} are missing: {cause}"

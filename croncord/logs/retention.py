@@ -134,7 +134,8 @@ class Retention:
 
     async def unexpired(self, runs: Sequence[Run]) -> list[Run]:
         """Return those of another node's records that this node would not delete for their age."""
-        now, needed = self._clock.now(), self._needed_since()
+        now = self._clock.now()
+        needed = self._needed_since()
         limits = self._limits({run.job_id for run in runs})
         old = {
             it.job_id for it in runs if it.nominal_time < oldest_kept(now, limits[it.job_id].days)
@@ -181,8 +182,10 @@ class Retention:
 
     async def _find_changes(self) -> None:
         """Note the jobs and days to check: the changed ones, and once a day all."""
-        state, cutoffs = self._state(), self._run_history.cutoffs
-        before, stamps = self._job_inputs, state.failures.job_stamps
+        state = self._state()
+        cutoffs = self._run_history.cutoffs
+        before = self._job_inputs
+        stamps = state.failures.job_stamps
         self._job_inputs = current = {
             job.id: (job.spec.retention, stamps.get(job.id))
             async for job in paced(list(state.jobs.values()))
@@ -211,10 +214,12 @@ class Retention:
         period = int(self._clock.now().timestamp()) // TRIM_SECONDS
         if period != self._trim_period:
             self._unchecked |= self._untrimmed
-            self._untrimmed, self._trim_period = set(), period
+            self._untrimmed = set()
+            self._trim_period = period
 
     async def _by_age(self, limits: _Limits) -> None:
-        now, needed = self._clock.now(), self._needed_since()
+        now = self._clock.now()
+        needed = self._needed_since()
 
         def find(reading: Reading) -> tuple[dict[str, datetime], list[str]]:
             cutoffs = {
@@ -247,7 +252,8 @@ class Retention:
         run_ids = await self._run_history.excess({**limits, **tolerated}, self._clock.now() + SOON)
         for batch in _batches(run_ids, DELETED_AT_ONCE):
             runs = await self._records(batch)
-            needed, failures = {run.flow_id for run in self._active_steps()}, self._state().failures
+            needed = {run.flow_id for run in self._active_steps()}
+            failures = self._state().failures
             runs = [
                 run
                 for run in runs
@@ -271,7 +277,8 @@ class Retention:
             self._presumed_at = revision
 
     async def _presume_for(self, created_at: Mapping[str, datetime]) -> None:
-        limits, now = self._limits(created_at), self._clock.now()
+        limits = self._limits(created_at)
+        now = self._clock.now()
         found = await self._run_history.inspect(
             lambda reading: [
                 (job_id, states, cutoff)
@@ -330,7 +337,8 @@ class Retention:
 
     async def _exempt(self, run_ids: set[str]) -> set[str]:
         """Return those of the runs that are among their job's last, or have an open failure."""
-        state, now = self._state(), self._clock.now()
+        state = self._state()
+        now = self._clock.now()
         runs = [run for run in await self._records(run_ids) if run.job_id in state.jobs]
         jobs = {run.job_id for run in runs}
         since = await self._run_history.inspect(
@@ -343,7 +351,8 @@ class Retention:
         }
 
     async def _by_disk_space(self) -> None:
-        disk, budget = self._local.disk, self._local.budget
+        disk = self._local.disk
+        budget = self._local.budget
         sizes = await self._local.in_thread(disk.days.disk_bytes)
         used = await self._local.in_thread(disk.file_bytes)
         spared: dict[str, int] = {}

@@ -61,7 +61,8 @@ class Scrub:
 
     async def run(self) -> None:
         """Scrub until cancelled."""
-        days, lost = self._local.disk.days, asyncio.Event()
+        days = self._local.disk.days
+        lost = asyncio.Event()
         days.on_loss = partial(asyncio.get_running_loop().call_soon_threadsafe, lost.set)
         try:
             await asyncio.sleep(self._first_pause_seconds)

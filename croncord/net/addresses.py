@@ -79,7 +79,8 @@ def address_towards(url: str) -> str:
     """Return the local IP address of the route to a URL, without sending any packets."""
     try:
         parts = urlsplit(url)
-        host, port = parts.hostname or "", parts.port or HTTP_PORT
+        host = parts.hostname or ""
+        port = parts.port or HTTP_PORT
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect((host, port))

@@ -89,7 +89,8 @@ class PeerVerifier:
         Raises Unauthenticated for a bad signature, a replay or a timestamp outside the window.
         """
         digest = self.check_signature(method, target, headers)
-        stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
+        stamp = headers.get(TIME, "")
+        nonce = headers.get(NONCE, "")
         if abs(_milliseconds(stamp) - now_ms) > self._window_ms:
             raise Unauthenticated(
                 "the clocks of the calling node and the receiving node differ by more than "
@@ -111,8 +112,10 @@ class PeerVerifier:
         For requests that are safe to replay and must work despite a wrong clock. A signature for
         the URL `called` is also accepted, for callers that may not know this node's advertised URL.
         """
-        stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
-        digest, given = headers.get(DIGEST, ""), headers.get(SIGNATURE, "")
+        stamp = headers.get(TIME, "")
+        nonce = headers.get(NONCE, "")
+        digest = headers.get(DIGEST, "")
+        given = headers.get(SIGNATURE, "")
         authorities = {self._authority, authority(called)} if called else {self._authority}
         signatures = [
             _signature(key, method, place, target, digest, stamp, nonce).encode()

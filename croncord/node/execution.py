@@ -85,7 +85,8 @@ def build_execution(
     `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last four.
     """
     runs = settings.data_dir / RUNS
-    unit, mounts = prepare_own_unit(), MountWait()
+    unit = prepare_own_unit()
+    mounts = MountWait()
     if unit.is_main:
         repair_old_guards()
     groups = find_home(

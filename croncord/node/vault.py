@@ -52,7 +52,8 @@ class SecretVault:
 
     def open(self, name: str, sealed: bytes) -> str:
         """Decrypt a value. Raises StoreError if the key is wrong or the data is corrupted."""
-        nonce, data = sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:]
+        nonce = sealed[:_NONCE_BYTES]
+        data = sealed[_NONCE_BYTES:]
         for cipher in self._ciphers.values():
             with contextlib.suppress(InvalidTag, ValueError):
                 value = cipher.decrypt(nonce, data, name.encode())

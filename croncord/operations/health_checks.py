@@ -78,7 +78,8 @@ def is_expected(node: NodeView) -> bool:
 def nodes_up(cluster: ClusterFacts) -> str:
     """Return a text such as "3 nodes up" or "2 of 3 nodes up"."""
     nodes = [it for it in cluster.nodes if is_expected(it)]
-    up, expected = sum(it.state != "down" for it in nodes), len(nodes) + len(cluster.awaited_nodes)
+    up = sum(it.state != "down" for it in nodes)
+    expected = len(nodes) + len(cluster.awaited_nodes)
     total = count(expected, "node")
     return f"{total} up" if up == expected else f"{up:,} of {total} up"
 
@@ -305,7 +306,8 @@ def _problem(node: NodeView) -> str:
 
 
 def _spare(cluster: ClusterFacts) -> HealthCheck:
-    voters, spare = cluster.voters, cluster.survives
+    voters = cluster.voters
+    spare = cluster.survives
     bring_back = (
         f"Before you add nodes, bring back those that have not returned: {return_command('NAME')}"
     )

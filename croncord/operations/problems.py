@@ -218,7 +218,8 @@ async def rerun_job(
     `listed` has the job's problems. It needs only operations that release 0.6.0 has.
     """
     reports = [await rerun(FailureRerunBody(job=job))]
-    had_unacknowledged, stored = bool(reports[0].results), await acknowledged()
+    had_unacknowledged = bool(reports[0].results)
+    stored = await acknowledged()
     wanted = [it for it in stored if not it.is_given_up]
     if not (wanted or had_unacknowledged):
         wanted = _given_up_to_rerun(stored, listed)

@@ -26,7 +26,8 @@ class ReportIndex:
             self.put(report)
 
     def put(self, report: NodeReport) -> None:
-        it, users = report.vitals, report.vitals.users
+        it = report.vitals
+        users = report.vitals.users
         if not users and it.daemon_user:  # release 0.4.0 reports only the daemon's user
             users = UnixUsers(own=it.daemon_user, can_switch=it.daemon_user in ROOT_NAMES)
         entries: tuple[tuple[dict[str, Any], object], ...] = (

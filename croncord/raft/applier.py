@@ -267,7 +267,8 @@ class Applier:
         """Fail all waiters with TimeoutError, because no more entries will be applied."""
         waiting: list[asyncio.Future[Any]] = [it.future for it in self._waiting.values()]
         waiting += [future for _index, future in self._indexes]
-        self._waiting, self._indexes = {}, []
+        self._waiting = {}
+        self._indexes = []
         for future in waiting:
             if not future.done():
                 future.set_exception(TimeoutError("this node has stopped"))
@@ -283,6 +284,7 @@ class Applier:
     def capture(self) -> Callable[[], Iterable[bytes]]:
         """Copy the state for a snapshot. Return a function that encodes it on any thread."""
         self._runs_since_snapshot = 0
-        copy, requests = copy_state(self.state), self._requests.copy()
+        copy = copy_state(self.state)
+        requests = self._requests.copy()
         outcomes = self._requests.copy_outcomes()
         return lambda: encode_image(copy, requests, outcomes)

@@ -100,8 +100,12 @@ class EngineThread:
         cluster_id: str,
     ) -> None:
         self._cluster_id = cluster_id
-        self._name, self._members, self._directory = name, dict(members), directory
-        self._settings, self._decode, self._wants = settings, decode, wants
+        self._name = name
+        self._members = dict(members)
+        self._directory = directory
+        self._settings = settings
+        self._decode = decode
+        self._wants = wants
         self._joins = name not in members
         self._transport = WireTransport(
             name=name, listen=listen, secret=secret, accepted=accepted, tls=tls, instance=instance
@@ -145,8 +149,12 @@ class EngineThread:
     ) -> None:
         """Open the storage and transport, and start the thread. Raises StoreError, ConfigError."""
         self._loop = asyncio.get_running_loop()
-        self._drain, self._notify, self._fail = drain, notify, fail
-        self._give_snapshot, self._compare, self._complete = give_snapshot, compare, complete
+        self._drain = drain
+        self._notify = notify
+        self._fail = fail
+        self._give_snapshot = give_snapshot
+        self._compare = compare
+        self._complete = complete
         bound = self._transport.bind()
         self._members[self._name] = self._transport.advertised or bound
         try:
@@ -346,7 +354,8 @@ class EngineThread:
 
     def own_term(self, applied_index: int) -> int:
         """Return the leader's term if the state at that index is current, otherwise 0."""
-        engine, known = self._engine, self._known
+        engine = self._engine
+        known = self._known
         if engine is None or not known.has_quorum or engine.commit_index > applied_index:
             return 0
         return known.own_term
@@ -358,7 +367,8 @@ class EngineThread:
             return frozenset()
         since = engine.now() - _ANSWERS_WITHIN * self._settings.heartbeat_seconds
         # The engine thread may modify both.
-        heard, connected = engine.last_response.copy(), engine.connected.copy()
+        heard = engine.last_response.copy()
+        connected = engine.connected.copy()
         recent = (node.id for node, at in heard.items() if at > since and node in connected)
         return frozenset({self._name, *recent})
 
@@ -431,7 +441,8 @@ class EngineThread:
         return 0 if self._handed else index
 
     def status(self, applied_index: int) -> ReplicaStatus:
-        known, refusal = self._known, self._patience.refusal
+        known = self._known
+        refusal = self._patience.refusal
         if refusal is not None or not self.is_running:
             known = msgspec.structs.replace(known, role="follower", leader=None, has_quorum=False)
         age = 0.0
@@ -519,7 +530,9 @@ class EngineThread:
         if engine is None:
             return
         before = self._known
-        members, reachable, learners = before.members, before.reachable, before.learners
+        members = before.members
+        reachable = before.reachable
+        learners = before.learners
         if engine.topology != self._topology:
             self._topology = engine.topology
             members = tuple(engine.members())

@@ -113,7 +113,8 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803
         """Set the term and vote, and sync immediately."""
-        self.term, self.vote = term, votedForNodeId
+        self.term = term
+        self.vote = votedForNodeId
         self.store_meta()
         self.dirty = True
         self.sync()
@@ -127,14 +128,16 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
     def found(self) -> None:
         """Durably record that this node participates from now on."""
         if not self.founded:
-            self.founded, self.rolled_back = True, False
+            self.founded = True
+            self.rolled_back = False
             self.store_meta()
             self.dirty = True
             self.sync()
 
     def roll_back(self) -> None:
         """Durably mark the disk as rolled back. The node cannot participate until readmitted."""
-        self.founded, self.rolled_back = False, True
+        self.founded = False
+        self.rolled_back = True
         self.store_marks()
 
     def identify(self, identity: int) -> None:

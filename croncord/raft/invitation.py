@@ -94,7 +94,8 @@ class Invitations:
 
     def make(self) -> NewInvitation:
         """Generate a join token."""
-        token_id, secret = os.urandom(_ID_BYTES).hex(), os.urandom(TOKEN_BYTES)
+        token_id = os.urandom(_ID_BYTES).hex()
+        secret = os.urandom(TOKEN_BYTES)
         text = urlsafe_b64encode(secret).decode().rstrip("=")
         token = f"{TOKEN_PREFIX}{token_id}.{text}"
         return NewInvitation(id=token_id, token=token, key=_token_key(token_id, secret).hex())
@@ -175,9 +176,11 @@ class JoinCall:
         self._public = _public_bytes(self._private)
         self._pinned_ca = ""
         if not token:
-            self.token_id, self._key = "", _secret_key(secret)
+            self.token_id = ""
+            self._key = _secret_key(secret)
         elif request.role == "worker" and not token.startswith(TOKEN_PREFIX):
-            self.token_id, self._key = WORKER_TOKEN_ID, _worker_token_key(token)
+            self.token_id = WORKER_TOKEN_ID
+            self._key = _worker_token_key(token)
         else:
             self.token_id, self._key = _read_token(token)
             self._pinned_ca = pinned_ca(token)

@@ -260,7 +260,10 @@ class LmdbJournal(EntryLog):
         vote = stored[_META.size :]
         if _packed_meta(term, commit, founded, identity, vote) != stored:
             raise self._damaged("the stored term and vote have an invalid checksum")
-        self.term, self.commit, self.founded, self.identity = term, commit, founded, identity
+        self.term = term
+        self.commit = commit
+        self.founded = founded
+        self.identity = identity
         self.vote = vote.decode() or None
 
     def _load_entry(self, key: bytes, value: bytes) -> None:

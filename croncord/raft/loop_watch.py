@@ -44,7 +44,8 @@ class LoopWatch:
         step, self._measured_at = min(now - self._measured_at, STEP_SECONDS_MAX), now
         beats = self._beats
         if beats != self._seen_beats:
-            self._seen_beats, self._silent_seconds = beats, 0.0
+            self._seen_beats = beats
+            self._silent_seconds = 0.0
         elif self._is_enabled:
             self._silent_seconds += step
         return max(0.0, self._silent_seconds - BEAT_SECONDS)

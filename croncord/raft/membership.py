@@ -58,7 +58,8 @@ def last_state(data_dir: Path, on_applied: AppliedListener = lambda *_: None) ->
 
     Raises the same errors as `voters_of`.
     """
-    applier, snapshot = Applier(level=OLDEST_LEVEL), data_dir / "raft" / "snapshot"
+    applier = Applier(level=OLDEST_LEVEL)
+    snapshot = data_dir / "raft" / "snapshot"
     applier.subscribe(on_applied)
     opener = LogOpener(applier)
     with _journal(data_dir) as journal:
@@ -80,13 +81,15 @@ def old_log_of(data_dir: Path) -> OldLog | None:
     snapshot = data_dir / "raft" / "snapshot"
     if stored_level(data_dir / "raft" / "journal") >= OLDEST_LEVEL:
         return None
-    old, after = OldLog(), 0
+    old = OldLog()
+    after = 0
     with _journal(data_dir) as journal:
         if snapshot.exists():
             meta, image = read_snapshot(snapshot, read_image)
             if not isinstance(image, OldLog):
                 return None
-            old, after = image, meta.index
+            old = image
+            after = meta.index
         old.entries += _commands_after(journal, after)
     if old.is_empty or any(Head.of(entry).enters_level for _index, entry in old.entries):
         return None
@@ -129,7 +132,8 @@ def membership_of(data_dir: Path) -> StoredMembership:
             command = decode_command(unwrap(entry)[1])
             if isinstance(command, PutNode):
                 nodes[command.node.name] = command.node
-        disk, voters = disk_name(journal.identity), _voters(data_dir, journal)
+        disk = disk_name(journal.identity)
+        voters = _voters(data_dir, journal)
         sole_voter = next(iter(voters)) if len(voters) == 1 else ""
         name = next((it.name for it in nodes.values() if disk and it.disk == disk), sole_voter)
         return StoredMembership(
@@ -172,7 +176,8 @@ def _voters(data_dir: Path, journal: LmdbJournal) -> dict[str, str]:
     voters: dict[str, str] = {}
     if snapshot.exists():
         meta, _digest = check_snapshot(snapshot)
-        after, voters = meta.index, dict(meta.members)
+        after = meta.index
+        voters = dict(meta.members)
     elif journal.entries:
         voters = founding_members_of(journal) or {}
     for command, index, _term in journal.entries:

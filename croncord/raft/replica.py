@@ -228,7 +228,8 @@ class RaftReplica:
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         entry = wrap(request_id, encode_command(command))
-        loop, future = asyncio.get_running_loop(), self._applier.expect(request_id, type(command))
+        loop = asyncio.get_running_loop()
+        future = self._applier.expect(request_id, type(command))
         proposal = Proposal(
             request_id,
             entry,
@@ -416,7 +417,8 @@ class RaftReplica:
             return self._opener.apply(item.index, item.entry, self._engine.loop_watch.paused)
         with self._engine.loop_watch.paused():
             self._opener.restore(item.index, item.restored)
-        self._snapshot_index, self._snapshot_bytes = item.index, 0
+        self._snapshot_index = item.index
+        self._snapshot_bytes = 0
         return True
 
     async def _convert(self, item: LoopItem) -> None:
@@ -437,7 +439,8 @@ class RaftReplica:
         """Note that the log is open or, as its leader, append the entry that opens it."""
         if self._opened.is_set() or self._conversion is not None:
             return
-        sent, term = self._opening_entry, self._engine.own_term(self._applier.applied_index)
+        sent = self._opening_entry
+        term = self._engine.own_term(self._applier.applied_index)
         is_open = self._opener.old is None
         if sent is not None and (is_open or sent.term != term):
             self._engine.forget(sent)
@@ -446,7 +449,8 @@ class RaftReplica:
             self._opened.set()
             self._engine.allow_promotion()
         elif term and self._opening_entry is None:
-            at, request_id = to_milliseconds(SystemClock().now()), os.urandom(REQUEST_ID_BYTES)
+            at = to_milliseconds(SystemClock().now())
+            request_id = os.urandom(REQUEST_ID_BYTES)
             command = EnterLevel(at=at, by=f"node:{self._name}", level=LEVEL)
             entry = wrap(request_id, encode_command(command))
             self._opening_entry = Proposal(request_id, entry, term=term)
@@ -456,7 +460,8 @@ class RaftReplica:
         """Pass membership changes in the replicated state to the engine."""
         if self._applier.applied_index < self._engine.recovered_index:
             return  # during the replay at startup, the membership is out of date
-        nodes, removed = self.state.nodes, self.state.removed
+        nodes = self.state.nodes
+        removed = self.state.removed
         version = (nodes.digest, removed.digest, self.state.level)
         if version != self._roster_version and self.state.cluster_id:
             self._roster_version = version
@@ -471,7 +476,8 @@ class RaftReplica:
     def _announce_digest(self, now: float) -> None:
         digest = self._applier.last_digest
         if digest != self._announced and now - self._announced_at > DIGEST_SECONDS and digest:
-            self._announced, self._announced_at = digest, now
+            self._announced = digest
+            self._announced_at = now
             self._engine.announce_digest(*digest)
 
     def _compare_digest(self, index: int, digest: str) -> None:
@@ -486,7 +492,8 @@ class RaftReplica:
             return  # one is already pending
         if self._opener.old is not None:
             return  # the state is still empty
-        self._snapshot_index, self._snapshot_bytes = self._applier.applied_index, 0
+        self._snapshot_index = self._applier.applied_index
+        self._snapshot_bytes = 0
         snapshot = self._snapshot(self._applier.applied_index, self._applier.capture())
         self._snapshot_task = asyncio.get_running_loop().create_task(snapshot)
 

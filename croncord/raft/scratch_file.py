@@ -50,7 +50,8 @@ class Slot(Stored):
     __slots__ = ("_file", "_length", "_offset")
 
     def __init__(self, file: _SlotFile, length: int) -> None:
-        self._file, self._length = file, length
+        self._file = file
+        self._length = length
         size = _slot_bytes(length)
         if unused := file.unused[size]:
             self._offset = unused.pop()

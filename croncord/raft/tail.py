@@ -41,7 +41,9 @@ class Tail:
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        self._generation, self._sequence, self._end = b"", 0, 0
+        self._generation = b""
+        self._sequence = 0
+        self._end = 0
         size = os.fstat(self._file).st_size
         if not size:
             overwrite_in_place(self._file)
@@ -91,7 +93,9 @@ class Tail:
 
     def restart(self, generation: bytes) -> None:
         """Rewind to the start with a new generation, which invalidates all earlier records."""
-        self._generation, self._sequence, self._end = generation, 0, 0
+        self._generation = generation
+        self._sequence = 0
+        self._end = 0
 
     def close(self) -> None:
         os.close(self._file)

@@ -34,7 +34,8 @@ def parse_week(text: str) -> frozenset[int]:
                 "or MON,WED,FRI",
                 field="business_days.week",
             )
-        first, last = numbers[names[0]], numbers[names[-1]]
+        first = numbers[names[0]]
+        last = numbers[names[-1]]
         days.update((first + step) % 7 for step in range((last - first) % 7 + 1))
     return frozenset(days)
 
@@ -83,7 +84,8 @@ class BusinessCalendar:
             if neighbor is None:
                 return None
             index += -len(days) if count > 0 else len(self.days_of(neighbor))
-            month, days = neighbor, self.days_of(neighbor)
+            month = neighbor
+            days = self.days_of(neighbor)
         return days[index]
 
     def roll(self, day: int, rule: str) -> int | None:

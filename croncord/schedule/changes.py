@@ -25,7 +25,8 @@ class ClockChange(NamedTuple):
 
     def sentence(self) -> str:
         """Return a user-facing description of the change and its effect."""
-        first, last = self.walls[0], self.walls[-1]
+        first = self.walls[0]
+        last = self.walls[-1]
         many = len(self.walls) > 1
         span = _clock(first)
         if many:
@@ -72,12 +73,14 @@ def clock_changes(schedule: Schedule, after: datetime, until: datetime) -> list[
 
 
 def _changes(schedule: CronSchedule, after: int, until: int) -> Iterator[ClockChange]:
-    rule, zone = schedule.rule, schedule.zone
+    rule = schedule.rule
+    zone = schedule.zone
     here = zone.stretch(after)
     while here.end <= until:
         there = zone.stretch(here.end)
         change = there.offset - here.offset
-        ends, opens = here.end + here.offset, here.end + there.offset
+        ends = here.end + here.offset
+        opens = here.end + there.offset
         instant = to_datetime(here.end)
         if change > 0:
             runs = int(change < rule.catch_up_below)

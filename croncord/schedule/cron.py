@@ -19,13 +19,16 @@ from croncord.errors import ScheduleError
 if TYPE_CHECKING:
     from croniter import croniter
 
-FIRST_YEAR, END_YEAR = 1969, 2200
+FIRST_YEAR = 1969
+END_YEAR = 2200
 LONGEST = (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31)
 """Days of each month in a leap year."""
 _YEARS_AHEAD = 41
 _EPOCH = date(1970, 1, 1).toordinal()
 _NEW_YEARS_DAY = [date(y, 1, 1).toordinal() - _EPOCH for y in range(FIRST_YEAR, END_YEAR + 1)]
-_ALL_DAYS, _ALL_MONTHS, _ALL_WEEKDAYS = 0xFFFFFFFE, 0x1FFE, 0x7F
+_ALL_DAYS = 0xFFFFFFFE
+_ALL_MONTHS = 0x1FFE
+_ALL_WEEKDAYS = 0x7F
 
 
 class DayRule(NamedTuple):

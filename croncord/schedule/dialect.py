@@ -154,7 +154,9 @@ def _item(field: Field, item: str, hash_key: str) -> str:
         return special
     if not (m := _RANGE.fullmatch(item)):
         raise _field_error(field, _syntax_message(field, item))
-    first, last, step_text = m[1], m[2], m[3]
+    first = m[1]
+    last = m[2]
+    step_text = m[3]
     step = _step(field, step_text)
     if first == "*":
         if last is not None:
@@ -218,9 +220,11 @@ def _number(field: Field, text: str) -> int:
 
 
 def _spread(field: Field, item: str, m: re.Match[str], hash_key: str) -> str:
-    low, high = field.low, field.spread_high
+    low = field.low
+    high = field.spread_high
     if m[1] is not None:
-        low, high = int(m[1]), int(m[2])
+        low = int(m[1])
+        high = int(m[2])
         if not field.low <= low <= high <= top(field):
             bounds = f"{field.low}-{top(field)}"
             raise _field_error(

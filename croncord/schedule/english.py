@@ -128,7 +128,8 @@ def _times(texts: list[str]) -> str:
     if unclear and any(it.endswith("m") for it in texts):
         raise _refusal(f"{unclear[0]} needs am or pm, like the other times")
     times = {_time(it) for it in texts}
-    hours, minutes = {hour for hour, _ in times}, {minute for _, minute in times}
+    hours = {hour for hour, _ in times}
+    minutes = {minute for _, minute in times}
     if len(hours) * len(minutes) != len(times):
         raise _refusal("these times do not fit one cron expression; write one schedule per line")
     return f"{_field(minutes)} {_field(hours)}"
@@ -202,7 +203,8 @@ def _weekdays(text: str) -> list[int]:
 
 
 def _field(numbers: set[int]) -> str:
-    low, high = min(numbers), max(numbers)
+    low = min(numbers)
+    high = max(numbers)
     is_range = 2 < len(numbers) == high - low + 1
     return f"{low}-{high}" if is_range else ",".join(map(str, sorted(numbers)))
 

@@ -91,7 +91,8 @@ def _compile(
     past: int,
 ) -> CronSchedule:
     base, every, roll, shift = parse_extended(text)
-    days, last = base.days, base.last
+    days = base.days
+    last = base.last
     if every:
         days &= every_nth(every.periods, every.unit, day_number(every.start))
     if base.last_is_utc:
@@ -160,7 +161,8 @@ def _business_numbers(column: str) -> tuple[int, ...]:
                 f"day of month: {column!r} is not valid; write B alone, or business days such as "
                 "7B, -1B, 2B-6B or 5B,-2B, and put plain days in a separate schedule"
             )
-        first, last = int(found[1]), int(found[2] or found[1])
+        first = int(found[1])
+        last = int(found[2] or found[1])
         if not (1 <= abs(first) <= 31 and 1 <= abs(last) <= 31):
             raise ScheduleError(
                 f"day of month: {item!r}: business days count from 1B to 31B, or from -1B to -31B"

@@ -108,7 +108,8 @@ def _quartz_notes(typed: list[str]) -> Iterator[str]:
     # The number after `#` or `/` is no weekday.
     if numbered := re.search(r"(?i)(?:^l?|[,-]l?)([1-7])(?!\d)", typed[-1]):
         number = int(numbered[1])
-        here, quartz = WEEKDAY_NAMES[number % 7], WEEKDAY_NAMES[number - 1]
+        here = WEEKDAY_NAMES[number % 7]
+        quartz = WEEKDAY_NAMES[number - 1]
         yield (
             f"Weekday {number} is {here}. Quartz counts from Sunday = 1, so there it is {quartz}. "
             f"If the expression is from Quartz, write names, such as {quartz[:3].upper()}."
@@ -159,7 +160,8 @@ def _rapid_notes(a_minute: int) -> Iterator[str]:
 
 
 def _day_notes(rule: DayRule, columns: dict[Field, str]) -> Iterator[str]:
-    day, weekday = columns[DAY], columns[WEEKDAY]
+    day = columns[DAY]
+    weekday = columns[WEEKDAY]
     if day != "*" and weekday != "*":
         if rule.both:
             starred = DAY if day.startswith("*") else WEEKDAY

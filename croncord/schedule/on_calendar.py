@@ -60,7 +60,8 @@ def _split_zone(text: str) -> tuple[str, str]:
     event, _, last = text.rpartition(" ")
     is_weekday = last[:3].title() in {name[:3] for name in WEEKDAY_NAMES}
     if not event or not last[0].isalpha() or is_weekday:
-        event, last = text, ""
+        event = text
+        last = ""
     event = event.lower()
     if re.fullmatch(r"(?:semi|bi)-?annually", event):
         event = "semiannually"

@@ -92,7 +92,8 @@ def parse_rrule(text: str) -> Recurrence:
 
 
 def _lines(text: str) -> tuple[str, str]:
-    starts, rules = [], []
+    starts = []
+    rules = []
     for line in re.sub(r"(?i) ?([;,=:]) ?(?! ?(?:dtstart|rrule))", r"\1", text).split():
         upper = line.upper()
         if upper.startswith("DTSTART"):
@@ -168,7 +169,8 @@ def _numbers(parts: dict[str, str], name: str) -> tuple[int, ...]:
 
 
 def _day_parts(parts: dict[str, str], start: datetime) -> DayParts:
-    unit, months = _UNITS[parts["FREQ"]], _numbers(parts, "BYMONTH")
+    unit = _UNITS[parts["FREQ"]]
+    months = _numbers(parts, "BYMONTH")
     for name in ("BYWEEKNO", "BYYEARDAY"):
         if name in parts and unit != "year":
             raise _error(f"{name} requires FREQ=YEARLY")
@@ -197,7 +199,8 @@ def _day_parts(parts: dict[str, str], start: datetime) -> DayParts:
 
 
 def _weekday(item: str, most: int) -> tuple[int, int]:
-    number, name = item[:-2], item[-2:]
+    number = item[:-2]
+    name = item[-2:]
     if name not in _WEEKDAYS or not re.fullmatch(r"(?:[+-]?\d+)?", number):
         raise _error(f"BYDAY: {item!r} is not a weekday such as MO, 1WE or -1FR")
     if number and not most:

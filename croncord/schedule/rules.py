@@ -24,7 +24,8 @@ from typing import NamedTuple, Protocol
 from croncord.errors import ScheduleError
 from croncord.schedule.zones import DAY, Zone, zone_near
 
-_NEVER, _ALWAYS = 0, 1 << 40
+_NEVER = 0
+_ALWAYS = 1 << 40
 _CLOCK_SET = 3 * 3600
 _DISTANT = 9 * 365 * DAY
 

@@ -50,12 +50,14 @@ class Rules:
     def use_host(self, host: Release | None) -> None:
         if host != self.host:
             self.host = host
-            self._loaded, self._names = {}, ()
+            self._loaded = {}
+            self._names = ()
 
     def use_shared(self, zones: Mapping[str, tuple[bytes, tuple[Edition, ...]]]) -> None:
         """Set each zone's current file and its earlier editions, oldest first."""
         self._shared = zones
-        self._loaded, self._names = {}, ()
+        self._loaded = {}
+        self._names = ()
 
     def names(self) -> tuple[str, ...]:
         if names := self._names:
@@ -274,7 +276,8 @@ class Zone:
             ahead = self._offset(day + DAY)
             if ahead == offset:
                 continue
-            same, changed = day, day + DAY
+            same = day
+            changed = day + DAY
             while changed - same > 1:
                 middle = (same + changed) // 2
                 if self._offset(middle) == offset:
@@ -304,10 +307,12 @@ def _distant_zone(info: ZoneInfo, _period: int) -> Zone:
 
 def offsets_differ(name: str, old: bytes, new: bytes, now: int) -> bool:
     """Whether two files of a zone differ between about a year ago and ten years from now."""
-    before, after = Zone(parse_zone(name, old)), Zone(parse_zone(name, new))
+    before = Zone(parse_zone(name, old))
+    after = Zone(parse_zone(name, new))
     at = now - _REACH
     while old != new and at < now + 10 * _REACH:
-        one, other = before.stretch(at), after.stretch(at)
+        one = before.stretch(at)
+        other = after.stretch(at)
         if one.offset != other.offset:
             return True
         at = min(one.end, other.end)

@@ -249,7 +249,8 @@ class Admission:
 
     def key(self, needs: Requirements) -> tuple[object, ...]:
         """Return all that the rules read of the requirements."""
-        target, has_cpu_limit = needs.spec.target, needs.spec.limits.cpu_percent is not None
+        target = needs.spec.target
+        has_cpu_limit = needs.spec.limits.cpu_percent is not None
         tags = self.reserved_tags.intersection(needs.tags)
         return (
             needs.node,
@@ -274,7 +275,9 @@ class Admission:
 
     def _preferred(self, nodes: list[Node], needs: Requirements, avoid: str) -> list[Node]:
         """Apply the preferences, the job's own first. One that would leave no node is ignored."""
-        leader, quiet, strategy = self.known.leader, self.known.quiet, needs.spec.target.strategy
+        leader = self.known.leader
+        quiet = self.known.quiet
+        strategy = needs.spec.target.strategy
         if avoid:  # a retry gains nothing on a node that is known to be unable to run it
             nodes = [it for it in self._healthy(nodes, needs) if it.name != avoid] or nodes
         if strategy != "hash":  # which keeps a job on its node until that is down
@@ -286,7 +289,8 @@ class Admission:
 
     def _healthy(self, nodes: list[Node], needs: Requirements) -> list[Node]:
         """Return the nodes on which no capability that the run needs fails its health check."""
-        required, faults = needs.capabilities, self.known.faults
+        required = needs.capabilities
+        faults = self.known.faults
         if not (required and faults):
             return nodes
         return [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))]

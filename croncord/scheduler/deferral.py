@@ -48,7 +48,8 @@ class Deferrals:
 
     def commands(self) -> list[ConcludeRuns]:
         """Skip the deferred runs that are real overlaps or have waited too long."""
-        facts, deferred = self._facts, self._state.deferred
+        facts = self._facts
+        deferred = self._state.deferred
         runs = self._state.in_order(run for runs in deferred.values() for run in runs.values())
         ends = tuple(
             Conclusion(

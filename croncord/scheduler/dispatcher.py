@@ -175,7 +175,8 @@ class Dispatcher:
         decided = self._plan(facts)
         self._node_waits = decided.node_waits
         if self._is_clock_check_done(facts, decided):
-            self._clock_checked_for, self._set_back_at = occasion, None
+            self._clock_checked_for = occasion
+            self._set_back_at = None
         self._postpone(decided.failures)
         accepted = [await self._propose_and_claim(command, status) for command in decided.commands]
         if any(accepted) or self._postponed != facts.postponed:
@@ -203,7 +204,8 @@ class Dispatcher:
         They do so after an election, a rise of the feature level, or a backward clock jump.
         """
         if self._times_set_back != self._clock.times_set_back:
-            self._times_set_back, self._set_back_at = self._clock.times_set_back, None
+            self._times_set_back = self._clock.times_set_back
+            self._set_back_at = None
             self._rechecks_until = self._clock.monotonic() + RECHECK_SECONDS
         if occasion != self._clock_checked_for and self._set_back_at is None:
             self._set_back_at = self._clock.now()
@@ -251,7 +253,8 @@ class Dispatcher:
 
     def _without_unsupported(self, command: Command, cause: str) -> Command | None:
         """Drop the decisions that need a higher feature level; None if none remain."""
-        field, level = _BATCH_FIELDS.get(type(command), ""), self._replica.state.level
+        field = _BATCH_FIELDS.get(type(command), "")
+        level = self._replica.state.level
         parts = getattr(command, field, ())
         known = tuple(part for part in parts if needed_level(part) <= level)
         if isinstance(command, DecideTicks):
@@ -283,7 +286,9 @@ class Dispatcher:
 
     def _maybe_silent(self) -> list[str]:
         """Return the nodes whose liveness a plan must check. The others have reported recently."""
-        state, now, limits = self._replica.state, self._clock.monotonic(), self._limits
+        state = self._replica.state
+        now = self._clock.monotonic()
+        limits = self._limits
         basis = self._elected_at, state.nodes.digest
         if now >= self._suspects_until or basis != self._suspects_basis:
             names = {*state.nodes, *state.nodes_with_runs()}
@@ -291,11 +296,14 @@ class Dispatcher:
             after = min(limits.quiet_after_seconds, limits.node_timeout_seconds) - LIVENESS_SECONDS
             quiet = self._node_reports.quiet([*names], since=self._elected_at, after=after)
             self._suspects = quiet.union(state.nodes.index.down)
-            self._suspects_until, self._suspects_basis = now + LIVENESS_SECONDS, basis
+            self._suspects_until = now + LIVENESS_SECONDS
+            self._suspects_basis = basis
         return sorted(self._suspects)
 
     def _facts(self, status: ReplicaStatus) -> PlannerInput:
-        names, now, reported = self._maybe_silent(), self._clock.now(), self._node_reports.index
+        names = self._maybe_silent()
+        now = self._clock.now()
+        reported = self._node_reports.index
         led_for = self._clock.machine.boottime() - self._elected_boottime
         return PlannerInput(
             now=now,

@@ -201,7 +201,8 @@ def _read(
 ) -> tuple[list[datetime], frozenset[datetime], datetime | None]:
     """Return the ticks up to `until`, those of them that are caught up, and the following tick."""
     ticks = ticks_with_rows(timetable, lateness, state)
-    batch, following = [next(ticks)], None
+    batch = [next(ticks)]
+    following = None
     for tick in ticks:
         if tick > until or len(batch) == limit:
             following = tick
@@ -227,12 +228,14 @@ def _kinds(
 
     For example, the ticks that a minutely job missed on one date for one reason are of one kind.
     """
-    spec, late_before = timetable.job.spec, lateness.now - lateness.after
+    spec = timetable.job.spec
+    late_before = lateness.now - lateness.after
     dropped = [tick for tick in batch if tick < late_before and tick not in caught_up]
     has_values = any(it.by_schedule for it in spec.parameters)
     kinds: dict[datetime, Hashable] = {}
     seen = Counter[Hashable]()
-    day_end, tracked = batch[0], 0
+    day_end = batch[0]
+    tracked = 0
     # The alert names the first tick, and the last ones are the job's recent runs.
     for tick in dropped[1 : 1 - RECENT_KEPT]:
         if tick >= day_end:
@@ -270,7 +273,8 @@ def _runs_per_tick(placer: Placer, job: Job) -> int:
 
 def _steps_after(state: ClusterState, first: Job) -> Iterator[tuple[Job, set[str]]]:
     """Yield the job and the conditions of each dependency downstream of a job."""
-    seen, todo = {first.id}, [first]
+    seen = {first.id}
+    todo = [first]
     while todo:
         name = todo.pop().name
         for job in state.jobs_after(name):

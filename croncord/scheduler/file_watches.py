@@ -96,7 +96,8 @@ class WatchFeed:
     def _note(self, *_: object) -> None:
         if (revision := self._revision()) != self._known:
             self._changed.set()
-            self._known, self._changed = revision, asyncio.Event()
+            self._known = revision
+            self._changed = asyncio.Event()
 
     async def follow(
         self, name: str, send: Callable[[tuple[JobWatch, ...]], Awaitable[None]]
@@ -104,7 +105,8 @@ class WatchFeed:
         """Send a node's watches whenever they change, until cancelled."""
         sent: tuple[JobWatch, ...] = ()
         while True:
-            state, changed = self._replica.state, self._changed
+            state = self._replica.state
+            changed = self._changed
             watches = tuple(watches_of(state, name))
             if watches != sent:
                 await send(sent := watches)

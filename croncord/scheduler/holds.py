@@ -62,7 +62,8 @@ class Holds:
 
     def allowed_from(self, run: Run, at: datetime) -> datetime | None:
         """Return the first time from `at` on that the job's calendars and dates allow."""
-        key, job = (run.job_id, at), self._state.jobs.get(run.job_id)
+        key = (run.job_id, at)
+        job = self._state.jobs.get(run.job_id)
         if key not in self._allowed_from:
             try:
                 found = Timetable(job, self._state.calendars).first_allowed(at) if job else None

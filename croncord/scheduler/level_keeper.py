@@ -62,7 +62,8 @@ class LevelKeeper:
             self._wakeup.set()
 
     async def _act(self) -> None:
-        state, status = self._replica.state, self._replica.status()
+        state = self._replica.state
+        status = self._replica.status()
         level = next_level(state)
         are_all_known = state.nodes.keys() >= set(status.members)
         if level <= state.level or not are_all_known or not status.has_quorum:

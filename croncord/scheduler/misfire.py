@@ -67,7 +67,8 @@ def current_and_late_jobs(
 ) -> tuple[Iterator[Job], Iterator[Job]]:
     """Return the jobs that one plan considers: up to `limit` of each kind."""
     border = (lateness.now - lateness.after, "")
-    current, late = state.jobs_by_tick(border), state.jobs_by_tick(border, descending=True)
+    current = state.jobs_by_tick(border)
+    late = state.jobs_by_tick(border, descending=True)
     return islice(current, limit), islice(late, limit)
 
 
@@ -75,7 +76,8 @@ def caught_up(
     spec: JobSpec, lateness: Lateness, batch: Sequence[datetime], newer: Iterable[datetime]
 ) -> frozenset[datetime]:
     """Return the late ticks of the batch that will run. `newer` are the late ticks after it."""
-    misfire, window = spec.misfire, catch_up_window(spec)
+    misfire = spec.misfire
+    window = catch_up_window(spec)
     if catch_up_host(spec) and batch and not lateness.is_late(batch[-1]):
         return frozenset()  # the current run stands for the late ones
     late = [t for t in batch if lateness.is_late(t) and lateness.now - t <= window]
@@ -100,7 +102,8 @@ def ticks_with_rows(
     A long outage can miss millions of ticks. Only the newest are recorded, up to the job's
     retention limit.
     """
-    job, due = timetable.job, timetable.job.next_due
+    job = timetable.job
+    due = timetable.job.next_due
     assert due is not None, "it has a tick to come"
     ticks = timetable.from_next_due()
     if not lateness.is_late(due):
@@ -195,7 +198,8 @@ class HostCatchUps:
 
     def decisions(self, until: datetime, limit: int) -> list[Command]:
         """Decide about the missed times of the jobs that are not due again by `until`."""
-        facts, jobs = self._facts, tuple(islice(self._catch_ups(until), limit))
+        facts = self._facts
+        jobs = tuple(islice(self._catch_ups(until), limit))
         command = DecideCatchUps(at=facts.now, by=facts.by, term=facts.term, jobs=jobs)
         return [command] if jobs else []
 
@@ -258,7 +262,8 @@ class HostCatchUps:
             # A node that has joined again may be about to report these times.
             if is_away(missed.node) or (owner and owner.left_at):
                 continue
-            job, decision = state.jobs.get(job_id), None
+            job = state.jobs.get(job_id)
+            decision = None
             if job and missed.node in state.nodes and catch_up_host(job.spec) == missed.node:
                 if _is_due(job, until) or self._will_start(job) or self._placer.obstacle_for(job):
                     continue
@@ -284,7 +289,8 @@ class HostCatchUps:
 
     def _decision(self, job: Job, missed: MissedTimes) -> Decision | None:
         """Return the catch-up run, or else a record that says why there is none."""
-        timetable, now = Timetable(job, self._state.calendars), self._facts.now
+        timetable = Timetable(job, self._state.calendars)
+        now = self._facts.now
         tick = self._time_to_run(timetable, missed)
         decision = Decision(
             run_id=run_id(job.id, tick, f"catch-up {now.isoformat()}"),

@@ -143,7 +143,8 @@ def _clause(nodes: Sequence[Node], fault: str, *, is_only: bool) -> str:
 
 def _absent(admission: Admission, needs: Requirements) -> Iterator[str]:
     """Describe the nodes that the target asks for and that do not match it."""
-    state, target = admission.state, needs.spec.target
+    state = admission.state
+    target = needs.spec.target
     names = (needs.node,) if needs.node else target.nodes
     if unknown := [name for name in names if name not in state.nodes]:
         yield _unknown_nodes(state, unknown)

@@ -33,7 +33,8 @@ def decidable_until(state: ClusterState, job: Job, until: datetime) -> datetime:
 
 def due_ends(state: ClusterState, facts: PlannerInput) -> tuple[EndQuiet | None, datetime | None]:
     """Return the command for the end times that have passed, and the next end time."""
-    pauses, mutes = _end_times(state, PAUSE_DETAILS.of(state)), _end_times(state, MUTES.of(state))
+    pauses = _end_times(state, PAUSE_DETAILS.of(state))
+    mutes = _end_times(state, MUTES.of(state))
     resumed = tuple(key for key, end in pauses if _may_resume(state, facts, key, end))[:_BATCH]
     failures = state.failures.acknowledgment_ends(_BATCH)
     problems = [(key, it.until) for key, it in ACKNOWLEDGED.of(state).items() if it.until]

@@ -180,7 +180,8 @@ class IdlePlan:
         if run.is_unreported:
             return False
         state = self._state
-        job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
+        job = state.jobs.get(run.job_id)
+        node = state.nodes.get(run.node or "")
         if job is None or node is None or not node.up or run.locks or run.group:
             return True
         if node.max_runs or state.label_limits or BACKLOG.of(state):
@@ -253,7 +254,8 @@ def assign_along(
     placed = placer.place(job, request.run_id, target=request.node)
     if not isinstance(placed, Placed):
         return ()
-    node, run_id = placed.node, request.run_id
+    node = placed.node
+    run_id = request.run_id
     assignment = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
     may_claim = node in facts.answering

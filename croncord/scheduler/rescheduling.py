@@ -54,7 +54,8 @@ def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
     Ticks that are now in the future are repeated. A job with few ticks, such as a daily job, does
     not repeat one that it has just run.
     """
-    anchor, soon = min(job.anchor, now), now + timedelta(hours=REPEATED_HOURS)
+    anchor = min(job.anchor, now)
+    soon = now + timedelta(hours=REPEATED_HOURS)
     timetable = Timetable(replace(job, anchor=anchor), state.calendars)
     coming = [*islice(timetable.after(now), RECENT_KEPT + 1)]
     done: tuple[datetime, ...] = ()

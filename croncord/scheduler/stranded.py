@@ -33,7 +33,9 @@ class StrandedRuns:
 
     def commands(self, limit: int) -> list[Command]:
         decisions = list(islice(self._decisions(), limit))
-        at, by, term = self._facts.now, self._facts.by, self._facts.term
+        at = self._facts.now
+        by = self._facts.by
+        term = self._facts.term
         commands: list[Command] = []
         if moves := tuple(it for it in decisions if isinstance(it, Requeue)):
             commands.append(RequeueRuns(at=at, by=by, term=term, runs=moves))
@@ -71,7 +73,8 @@ class StrandedRuns:
             return True
         if not self._placer.lacks_node(old, node):  # its nodes are only busy
             return False
-        before, now = old.spec.target, job.spec.target
+        before = old.spec.target
+        now = job.spec.target
         if before.every_node != now.every_node:
             return True
         if node:

@@ -165,7 +165,8 @@ class _JobTicks:
 
     def decide(self, batch: DueTicks) -> JobDecisions:
         job = self._job
-        due, next_due = job.next_due, batch.next_due
+        due = job.next_due
+        next_due = batch.next_due
         assert due is not None, "only jobs with a next tick are due"
         decisions = [
             msgspec.structs.replace(made, earlier=as_ranges(earlier)) if earlier else made
@@ -205,7 +206,8 @@ class _JobTicks:
         elif late and tick not in caught_up:
             reason, detail = self._lateness.reason(tick)
             if self._job.moved and tick in self._job.moved.overdue:
-                reason, detail = Reason.LATE, "a change of business days moved it into the past"
+                reason = Reason.LATE
+                detail = "a change of business days moved it into the past"
             yield self._final(tick, RunState.MISSED, reason, Trigger.SCHEDULE, detail=detail)
         elif self._has_too_many_waiting():
             detail = f"the job already has {WAITING_MAX} waiting runs"
@@ -219,8 +221,10 @@ class _JobTicks:
 
     def _decide_group(self, tick: datetime, trigger: Trigger) -> Decision:
         """Decide one run without a node. The state turns it into the members of a group."""
-        job, starts_at = self._job, self._start_time(tick)
-        run, is_late = tick_run_id(job, tick, ""), trigger is Trigger.CATCH_UP
+        job = self._job
+        starts_at = self._start_time(tick)
+        run = tick_run_id(job, tick, "")
+        is_late = trigger is Trigger.CATCH_UP
         if not job.spec.wait_for:  # otherwise it queues after the wait
             turn = self._turn("", is_late=is_late)
             if turn in _SKIP_REASONS:
@@ -243,7 +247,8 @@ class _JobTicks:
 
     def _has_too_many_waiting(self) -> bool:
         """Count one more trigger, and check the limits of a job with `wait_for`."""
-        state, job = self._state, self._job
+        state = self._state
+        job = self._job
         is_reached = is_wait_limit_reached(state, job, planned=next(self._triggers))
         return is_reached or (bool(job.spec.wait_for) and is_queue_full(state, job))
 
@@ -276,7 +281,8 @@ class _JobTicks:
 
     def _awaits(self, node: Node) -> bool:
         """Whether the run of a node that is down is queued, so that a restart does not lose it."""
-        state, job = self._state, self._job
+        state = self._state
+        job = self._job
         # These runs would not be in the queue when the grace period ends.
         if job.spec.wait_for or node.name in state.delegations.of_job(job.id):
             return False
@@ -386,7 +392,8 @@ class _JobTicks:
 
     def _skip(self, tick: datetime, target: str, *, turn: _Turn, is_late: bool) -> Skip | None:
         """Return the skip based on actual script times; None keeps the policy's verdict."""
-        job, deferrals = self._job, self._deferrals
+        job = self._job
+        deferrals = self._deferrals
         if turn is _Turn.QUEUE_FULL:
             # The queue has filled because the job's node is down, not because its script is slow.
             if obstacle := deferrals.obstacle(job, self._earlier[target]):
@@ -429,7 +436,8 @@ class _JobTicks:
 
     def _turn(self, target: str, *, is_late: bool) -> _Turn:
         policy = self._job.spec.overlap
-        assigned, queued = self._assigned[target], self._queued[target]
+        assigned = self._assigned[target]
+        queued = self._queued[target]
         if policy == "allow" or not assigned + queued:
             return _Turn.START
         if policy == "skip":

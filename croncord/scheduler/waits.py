@@ -35,8 +35,11 @@ class WaitDecisions(NamedTuple):
 
 
 def decide_waits(state: ClusterState, facts: PlannerInput, limit: int) -> WaitDecisions:
-    now, deadlines = facts.now, state.waits.deadlines
-    plans, failures, commands = [], {}, list[Command]()
+    now = facts.now
+    deadlines = state.waits.deadlines
+    plans = []
+    failures = {}
+    commands = list[Command]()
     undated = chain(state.waits.new.values(), _with_ended_date(state, now))
     new = (run for run in undated if run.job_id not in facts.postponed)
     dates = AwaitedDates(state)

@@ -168,7 +168,8 @@ class ZoneKeeper:
     ) -> list[ZoneUpdate]:
         updates = []
         for name in zones:
-            file, old = RULES.local_file(name), stored.get(name)
+            file = RULES.local_file(name)
+            old = stored.get(name)
             if file is None:  # only other members know this zone
                 continue
             if file.version < tzdata_version() and name not in self._unreadable:

@@ -75,7 +75,8 @@ def correct_next_times(
 
 
 def _next_due(state: ClusterState, job: Job, after: datetime) -> datetime | None:
-    stored, adoption = job.next_due, ADOPTIONS.of(state).get(job.id)
+    stored = job.next_due
+    adoption = ADOPTIONS.of(state).get(job.id)
     if after_end_delay(job.spec) or (adoption and adoption.is_stopped):
         return stored
     timetable = Timetable(job, state.calendars)
@@ -93,7 +94,8 @@ def postponement(state: ClusterState, timetable: Timetable) -> JobDecisions | No
 
     This covers the times that no recalculation has reached, as during an upgrade.
     """
-    job, due = timetable.job, timetable.job.next_due
+    job = timetable.job
+    due = timetable.job.next_due
     if due is None or not zones_in(job.spec) or (job.moved and due in job.moved.overdue):
         return None
     meant = timetable.meant_by(due)

@@ -105,7 +105,8 @@ def explain_unrecorded_time(state: ClusterState, job: Job, tick: datetime) -> st
     adoption = ADOPTIONS.of(state).get(job.id)
     if adoption is None or (job.next_due is not None and job.next_due <= tick):
         return ""
-    owner, at = _host_scheduler(adoption), adoption.handed_over_at
+    owner = _host_scheduler(adoption)
+    at = adoption.handed_over_at
     is_since_stop = tick >= (adoption.stopped_due or job.created_at)
     if adoption.is_moving and adoption.is_stopped and is_since_stop:
         return f"The handover has not finished, so it is not known yet whether {owner} ran this."

@@ -91,7 +91,8 @@ class Coverage(NamedTuple):
 
 async def alert_coverage(client: StateClient, caller: Caller) -> Coverage:
     """Read only the changed jobs, or all after a change of a mute or the notification settings."""
-    state, key = client.state, ("alert coverage", visibility_key(caller))
+    state = client.state
+    key = ("alert coverage", visibility_key(caller))
     # Not the table's digest, which changes with each alert that a mute withholds.
     muted = frozenset(job_id for job_id, it in MUTES.of(state).items() if it.until is None)
     stamp = state.definitions_stamp, state.notify_rule, muted
@@ -127,7 +128,8 @@ class _Gaps:
                 self._add(job)
 
     def _add(self, job: Job) -> None:
-        rule, notify = self._rule, job.spec.notify
+        rule = self._rule
+        notify = job.spec.notify
         if (notify.channels or notify.on) and "failure" in kinds_of(job, rule):
             self._own_failure_channels[job.id] = channels_of(job, rule)
         if notify.muted or job.id in self._muted:

@@ -91,7 +91,8 @@ async def parse_limited(
             pass_fds=pass_fds,
         )
     except LimitReached as limit:
-        output, errors = b"", limit.stderr
+        output = b""
+        errors = limit.stderr
     except OSError as error:
         raise NotReady(
             f"this node cannot start a process to parse {what}: {os_error_text(error)}",

@@ -66,7 +66,8 @@ class LivePages:
                 if self._batch.number == number:
                     await self._published.wait()
                 await checkpoint()
-                batch, state = self._batch, self._replica.state
+                batch = self._batch
+                state = self._replica.state
                 events = batch.events if batch.number == number + 1 else None
                 number = batch.number
                 if events is None:
@@ -84,7 +85,8 @@ class LivePages:
 
         Users cannot approve their own requests, and can always kill their own test runs.
         """
-        state, index = self._replica.state, self.log_index()
+        state = self._replica.state
+        index = self.log_index()
         if self._owned_runs is None or self._owned_runs[0] != index:
             runs = state.open_runs.values()
             owned = [run for run in runs if run.approval or run.trigger is Trigger.TRIAL]
@@ -116,6 +118,7 @@ class LivePages:
         interval = max(INTERVAL_SECONDS, INTERVAL_SECONDS_PER_FOLLOWER * self._followers)
         self._next_at = asyncio.get_running_loop().time() + interval
         self._batch = _Batch(self._batch.number + 1, self.log_index(), self._gathered)
-        self._gathered, self._timer = {}, None
+        self._gathered = {}
+        self._timer = None
         self._published.set()
         self._published.clear()

@@ -178,7 +178,8 @@ async def jobs_named_like(
     state: ClusterState, job_ids: frozenset[str] | None, text: str
 ) -> AsyncIterator[Job]:
     """Yield those of the jobs whose name contains `text`, ignoring case."""
-    part, jobs = search_key(text), jobs_of(state, job_ids)
+    part = search_key(text)
+    jobs = jobs_of(state, job_ids)
     async for start in paced(range(0, len(jobs), _NAMES_AT_ONCE)):
         for job in jobs[start : start + _NAMES_AT_ONCE]:
             if part in job.spec.name.casefold():

@@ -141,13 +141,15 @@ def _batches(entries: Sequence[_Unchecked], size: int) -> Iterator[list[_Uncheck
         characters += len(entry.text)
         if batch and (len(batch) == size or characters > _BATCH_CHARACTERS):
             yield batch
-            batch, characters = [], len(entry.text)
+            batch = []
+            characters = len(entry.text)
         batch.append(entry)
     yield batch
 
 
 def _verdict(entry: _Unchecked, result: SyntaxResult) -> Verdict:
-    errors, facts = result.errors, entry.facts
+    errors = result.errors
+    facts = entry.facts
     if errors and facts.language != "python":
         other = other_language(entry.text, facts.interpreter, lines=_LANGUAGE_LINES)
         errors = (other,) if other else errors

@@ -85,10 +85,15 @@ class Services:
         """
         self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
-        self.name, self.replica, self.cache = name, replica, state_client.cache
-        self.clock, self.ages = clock, ages or clock
-        self.run_history, self.logs = run_history, logs
-        self.audit, self.peers = audit, peers
+        self.name = name
+        self.replica = replica
+        self.cache = state_client.cache
+        self.clock = clock
+        self.ages = ages or clock
+        self.run_history = run_history
+        self.logs = logs
+        self.audit = audit
+        self.peers = peers
         self.vault = vault
         self.secret_stores = secret_stores
         self.workers = workers

@@ -103,7 +103,8 @@ def _state_and_cause(source: Source) -> tuple[SourceState, str]:
 def _status(source: Source, jobs: Counter[ManagedState], caller: Caller) -> SourceStatus:
     state, message = sync_state(source, caller)
     if state == "synced" and jobs["drifted"]:
-        state, message = "drifted", f"overrides changed {plural(jobs['drifted'], 'job')}"
+        state = "drifted"
+        message = f"overrides changed {plural(jobs['drifted'], 'job')}"
     hints = _hints_with_sync(source) if caller.may("operator") else _HINTS_WITHOUT_SYNC
     return SourceStatus(source, jobs, state, message, hints.get(state, ""))
 

@@ -279,7 +279,8 @@ class StateClient:
 
         Raises Invalid if the key was used with other content, and OutcomeUnknown.
         """
-        request, change = repeatable.get(), 1
+        request = repeatable.get()
+        change = 1
         while request and self.replica.applied_variant(plain := request.id_of(change)):
             outcome = self.replica.stored_outcome(self._request_id(request, plain), command_type)
             if outcome.refusal is None:

@@ -131,7 +131,8 @@ def code_text(spec: JobSpec) -> str:
 
 def container_changes(before: Container, after: Container) -> list[tuple[str, str, str]]:
     """Return the name, old value and new value of each changed field."""
-    old, new = _container_texts(before), _container_texts(after)
+    old = _container_texts(before)
+    new = _container_texts(after)
     return [
         ("container.user" if name == "user" else name, old[name], new[name])
         for name in old

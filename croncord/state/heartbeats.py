@@ -77,7 +77,8 @@ class RecordPing(Command[Run | None], frozen=True, kw_only=True, tag="RecordPing
         url = find_ping_url(state, self.job_id, self.address_id)
         if url is None:
             return refuse("not_found", "the ping URL was revoked")
-        tracker, row = _Tracker(state, url, self), None
+        tracker = _Tracker(state, url, self)
+        row = None
         if self.event == "start":
             tracker.start(self)
         elif self.event == "log":
@@ -153,7 +154,8 @@ class RecordMissedPings(LeaderCommand[None], frozen=True, kw_only=True, tag="Rec
     def apply(self, state: ClusterState) -> Outcome[None]:
         rows: list[Run] = []
         for ping in self.pings:
-            job, due = state.jobs.get(ping.job_id), ping.due_at
+            job = state.jobs.get(ping.job_id)
+            due = ping.due_at
             alert_state = state.watches.get(ping.job_id, AlertState())
             if job is None or job.version != ping.job_version or not alert_state.is_late:
                 continue
@@ -238,7 +240,8 @@ class _Tracker:
 
         The leader checks these limits every 5 seconds.
         """
-        spec, at = self._job.spec, self._command.at
+        spec = self._job.spec
+        at = self._command.at
         for before in self._runs.active:
             run = before
             if run.needs_too_long_alert(spec, at):
@@ -293,7 +296,8 @@ class _Tracker:
         )
 
     def _alert(self, run: ActiveRun, deadline: Deadline | None) -> None:
-        state, job = self._state, self._job
+        state = self._state
+        job = self._job
         row = self._record(run, RunState.RUNNING)
         notify_overdue(state, job, self._command.at, row, deadline)
         alert_state = state.watches.get(job.id, AlertState())
@@ -378,7 +382,8 @@ class ReportRun(Command[Run | None], frozen=True, kw_only=True, tag="ReportRun")
         if url is None:
             return refuse("not_found", "the ping URL was revoked")
         job, address = url
-        at, is_start = self.at, self.event == "start"
+        at = self.at
+        is_start = self.event == "start"
         use_job_address(state, job.id, address.id, used_at=at, begun_at=at if is_start else None)
         if is_start:
             return Outcome()

@@ -79,7 +79,8 @@ def _slices(entries: Mapping[str, Any]) -> Iterator[dict[str, msgspec.Raw]]:
         size += len(value)
         if len(part) == ENTRIES_PER_SLICE or size >= BYTES_PER_SLICE:
             yield part
-            part, size = {}, 0
+            part = {}
+            size = 0
     if part:
         yield part
 
@@ -98,14 +99,16 @@ def decode_image(parts: Iterable[bytes], store: Store = in_memory) -> Restored:
         if name not in _field_decoders:
             raise ValueError(f"unknown field {name} in the snapshot; upgrade this node")
         setattr(state, name, _field_decoders[name].decode(encoded))
-    tables, shared = state.tables(), SharedParts()
+    tables = state.tables()
+    shared = SharedParts()
     # A million new objects would set off full collections that stop every thread for seconds.
     collects = gc.isenabled()
     gc.disable()
     try:
         for frame in frames:
             part = _slice_decoder.decode(frame)
-            table, decoder = tables[part.table], _entry_decoders[part.table]
+            table = tables[part.table]
+            decoder = _entry_decoders[part.table]
             for key, encoded in part.entries.items():
                 value = shared.entry(state.jobs, part.table, key, decoder.decode(encoded))
                 table[shared.string(key)] = value

@@ -316,7 +316,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if outcome.value.version == 1 or not kept:
             detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
-        before, after = kept[-1].spec, outcome.value.spec
+        before = kept[-1].spec
+        after = outcome.value.spec
         if self.keeps_paused:
             before = msgspec.structs.replace(before, paused=after.paused)
         changes = _describe_changes(before, after)
@@ -361,7 +362,8 @@ def _is_behind(old: Job, command: PutJob) -> bool:
     """Check whether a due time is undecided, or one decided early would become due again."""
     if is_due(old, command.at):
         return True
-    decided, due = old.decided_until, command.next_due
+    decided = old.decided_until
+    due = command.next_due
     if decided is None:
         return False
     if command.decided_until is not None and decided < command.decided_until:
@@ -371,7 +373,8 @@ def _is_behind(old: Job, command: PutJob) -> bool:
 
 
 def _changes_delegated_ids(state: ClusterState, command: PutJob) -> bool:
-    owners, every_node = state.delegations.of_job(command.job_id), command.spec.target.every_node
+    owners = state.delegations.of_job(command.job_id)
+    every_node = command.spec.target.every_node
     if every_node and command.job_id in ADOPTIONS.of(state):  # earlier releases allow this edit
         return False
     return any(bool(it.terms.target) != every_node for it in owners.values())
@@ -569,7 +572,8 @@ def _describe_changes(before: JobSpec, after: JobSpec) -> str:
     """Describe the changed fields, with values if not sensitive and digests for scripts."""
     parts = []
     for field in JobSpec.__struct_fields__:
-        old, new = getattr(before, field), getattr(after, field)
+        old = getattr(before, field)
+        new = getattr(after, field)
         if old == new:
             continue
         if field == "container":

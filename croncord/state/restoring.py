@@ -117,7 +117,9 @@ class Restoring:
 
     def steps(self) -> Iterator[list[Run]]:
         """Perform the conversion, yielding the run records that become final."""
-        state, beginning, history = self._state, self._beginning, self._history
+        state = self._state
+        beginning = self._beginning
+        history = self._history
         yield from self._close_open_runs()
         for job_id in sorted(state.jobs):
             for row in self._finished_since_backup(job_id):
@@ -154,7 +156,8 @@ class Restoring:
         state.rebuild_indexes()
 
     def _close_open_runs(self) -> Iterator[list[Run]]:
-        state, beginning = self._state, self._beginning
+        state = self._state
+        beginning = self._beginning
         command = Command(at=beginning.at, by=BY_RESTORE)
         taken = iso_utc(beginning.backup_at)
         for run in list(state.open_runs.values()):
@@ -195,7 +198,8 @@ class Restoring:
         return ending, record_run(self._state, row, self._beginning.at)
 
     def _finished_since_backup(self, job_id: str) -> list[Run]:
-        state, backup_at = self._state, self._beginning.backup_at
+        state = self._state
+        backup_at = self._beginning.backup_at
         # A rerun has the time of its failure, and an external run that of its start.
         has_earlier_times = job_id in state.failures.counts or job_id in state.addresses
         since = None if has_earlier_times else backup_at
@@ -210,7 +214,8 @@ class Restoring:
 
     def _replay(self, row: Run) -> None:
         """Apply a result of the old cluster, whose alerts may have arrived and need their ends."""
-        state, at = self._state, _ended_at(row)
+        state = self._state
+        at = _ended_at(row)
         if row.trigger is Trigger.ELSEWHERE and row.state is RunState.MISSED:
             alert_state = state.watches.get(row.job_id)
             if alert_state and alert_state.since:  # a missed ping has no result of its own
@@ -233,7 +238,9 @@ class Restoring:
 
     def _advance(self, job: Job) -> Iterator[list[Run]]:
         """Move a job past the times that the restored cluster must not start."""
-        state, beginning, history = self._state, self._beginning, self._history
+        state = self._state
+        beginning = self._beginning
+        history = self._history
         if after_end_delay(job.spec):
             _drop_past_time(state, job, beginning, history)
         elif not beginning.catch_up:
@@ -243,7 +250,9 @@ class Restoring:
 
     def _skip_gap(self, job: Job, *, until: datetime) -> list[Run]:
         """Skip the job's runs from the backup to `until`, unless the history has their results."""
-        state, beginning, history = self._state, self._beginning, self._history
+        state = self._state
+        beginning = self._beginning
+        history = self._history
         if job.next_due is None or job.next_due > until:
             return []
         most = min(job.spec.retention.runs or beginning.rows_per_job, beginning.rows_per_job)
@@ -348,7 +357,8 @@ def _targets(state: ClusterState, job: Job) -> list[str]:
 
 def _last_known_time(state: ClusterState, job: Job, history: History) -> datetime | None:
     """Return the last of the job's next times that the run history has, for any of its nodes."""
-    targets, last = _targets(state, job), None
+    targets = _targets(state, job)
+    last = None
     for tick in Timetable(job, state.calendars).undecided():
         if all(history.row(tick_run_id(job, tick, target)) is None for target in targets):
             break

@@ -244,7 +244,8 @@ class ClusterState(OpenRuns):
 
     def load_of_label(self, label: str, without: str = "") -> int:
         key, _, value = label.partition("=")
-        index, own = self.nodes.index, self.open_runs.get(without)
+        index = self.nodes.index
+        own = self.open_runs.get(without)
         if index.label_loads is None:
             index.label_loads = self._count_label_loads()
         return index.label_loads[key, value] - ((key, value) in self._labels_of(own))
@@ -475,8 +476,11 @@ class ClusterState(OpenRuns):
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
         self._ids = SortedList(self.jobs)
-        self._after, self._waiters, self.paused_jobs = {}, {}, set()
-        self.host_event_jobs, self.delegations.wanted = set(), {}
+        self._after = {}
+        self._waiters = {}
+        self.paused_jobs = set()
+        self.host_event_jobs = set()
+        self.delegations.wanted = {}
         self.tagged = TagIndex(self.jobs.values())
         for job in self.jobs.values():
             self._link(job)

@@ -101,7 +101,8 @@ class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThro
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         """Mark the URL and notify the job's channels, once an hour however many nodes report it."""
-        job, at = state.jobs.get(self.job_id), self.at
+        job = state.jobs.get(self.job_id)
+        at = self.at
         known = state.addresses.get(self.job_id, ())
         address = next((it for it in known if it.id == self.address_id), None)
         if job is None or address is None or was_reported(address, at):

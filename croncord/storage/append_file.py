@@ -27,7 +27,8 @@ class AppendFile:
         self.size = size
 
     def rewrite(self, parts: Iterable[bytes]) -> None:
-        draft, size = self._path.with_suffix(".new"), 0
+        draft = self._path.with_suffix(".new")
+        size = 0
         file = os.open(draft, os.O_CREAT | os.O_TRUNC | os.O_RDWR, 0o600)
         try:
             overwrite_in_place(file)
@@ -40,13 +41,15 @@ class AppendFile:
             draft.unlink(missing_ok=True)
             raise
         self.close()
-        self.descriptor, self.size = file, size
+        self.descriptor = file
+        self.size = size
         sync_directory(self._path.parent)
 
     def close(self) -> None:
         if self.descriptor >= 0:
             os.close(self.descriptor)
-            self.descriptor, self.size = -1, 0
+            self.descriptor = -1
+            self.size = 0
 
 
 def _write(file: int, data: bytes, at: int) -> int:

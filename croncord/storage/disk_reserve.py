@@ -27,7 +27,8 @@ class Reserve:
     """The file `reserve` in a directory. Any thread may call its methods."""
 
     def __init__(self, directory: Path, size: int) -> None:
-        self._path, self._size = directory / "reserve", size
+        self._path = directory / "reserve"
+        self._size = size
 
     def take(self) -> None:
         """Create the file if it is missing and there is enough space."""

@@ -52,10 +52,12 @@ class Environment:
         read_only: bool = False,
     ) -> None:
         """Open the environment. Raises LmdbError or OSError."""
-        self._path, self._names = path, tables
+        self._path = path
+        self._names = tables
         self._readers_max = readers_max
         self._room_bytes = _room_bytes(path)
-        self._readahead, self._read_only = readahead, read_only
+        self._readahead = readahead
+        self._read_only = read_only
         self._changed = threading.Condition()
         self._users = 0
         self._is_closed = False
@@ -83,7 +85,8 @@ class Environment:
             # If it stayed open, this process could not open it again.
             environment.close()
             raise
-        self._environment, self._lock_table = environment, table
+        self._environment = environment
+        self._lock_table = table
         self._page_bytes: int = environment.stat()["psize"]
 
     def _map(self, directory: str) -> Any:

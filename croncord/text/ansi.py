@@ -98,7 +98,8 @@ class _Row:
 
     def spans(self) -> list[tuple[str, _Style]]:
         """Return the text, in parts of equal style."""
-        spans, start = [], 0
+        spans = []
+        start = 0
         for style, equal in groupby(self._styles):
             end = start + len(list(equal))
             spans.append(("".join(self.characters[start:end]), style))

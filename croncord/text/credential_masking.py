@@ -107,7 +107,8 @@ class CredentialMask:
 
     def _whole_values(self, text: str) -> Iterator[Span]:
         yield from _occurrences(text, self._distinct)
-        word_start, word_end = re.compile(WORD_START), re.compile(WORD_END)
+        word_start = re.compile(WORD_START)
+        word_end = re.compile(WORD_END)
         for start, stop in _occurrences(text, self._words):
             if word_start.match(text, start) and word_end.match(text, stop):
                 yield start, stop

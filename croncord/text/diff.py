@@ -48,11 +48,10 @@ def unified_diff(before: Sequence[str], after: Sequence[str]) -> Iterator[str]:
         hunks = _BoundedMatcher(before, after).get_grouped_opcodes(_CONTEXT)
     yield from ("--- before", "+++ after")
     for hunk in hunks:
-        (_, old_start, _, new_start, _), (_, _, old_end, _, new_end) = hunk[0], hunk[-1]
-        old, new = (
-            _range(head + old_start, head + old_end),
-            _range(head + new_start, head + new_end),
-        )
+        _, old_start, _, new_start, _ = hunk[0]
+        _, _, old_end, _, new_end = hunk[-1]
+        old = _range(head + old_start, head + old_end)
+        new = _range(head + new_start, head + new_end)
         yield f"@@ -{old} +{new} @@"
         for tag, old_start, old_end, new_start, new_end in hunk:
             yield from ((" " if tag == "equal" else "-") + it for it in before[old_start:old_end])

@@ -138,7 +138,8 @@ def choose_error(lines: Sequence[LogLine]) -> str:
 
 def _best_line(lines: Sequence[LogLine]) -> str:
     exceptions = set(_traceback_ends(lines))
-    best, best_score = "", -math.inf
+    best = ""
+    best_score = -math.inf
     messages = Counter[bool]()
     following = {False: "", True: ""}
     for index, (raw, is_stderr) in reversed(list(enumerate(lines))):

@@ -30,7 +30,8 @@ def normalize_duration(text: str) -> str:
     words = _NUMBER.sub(r" \1 ", text.lower()).split()
     if len(words) == 1:
         words.append("s")
-    counts, units = words[::2], words[1::2]
+    counts = words[::2]
+    units = words[1::2]
     order = ["wdhms".find(unit[0]) for unit in units if _UNIT.fullmatch(unit)]
     if (
         not units

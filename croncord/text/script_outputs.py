@@ -154,7 +154,8 @@ class Items:
             self.values[value] = None
 
     def reject(self, error: str) -> None:
-        self.values, self._error = {}, error
+        self.values = {}
+        self._error = error
 
 
 def warning_in(line: bytes) -> str:

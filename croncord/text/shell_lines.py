@@ -62,7 +62,9 @@ def statements(script: str) -> list[tuple[int, str]]:
     head = script[:_HEAD_CHARACTERS] + "\n"
     found: list[tuple[int, str]] = []
     documents: list[str] = []
-    text, start, at = "", 0, 0
+    text = ""
+    start = 0
+    at = 0
     while piece := _PIECE.match(head, at):
         at = piece.end()
         if piece["document"]:
@@ -71,7 +73,8 @@ def statements(script: str) -> list[tuple[int, str]]:
             if text.strip():
                 found.append((head.count("\n", 0, start) + 1, text))
             start = at = _after_documents(head, at, documents)
-            text, documents = "", []
+            text = ""
+            documents = []
         elif not piece["blank"]:
             text += piece[0]
     return found if len(script) <= _HEAD_CHARACTERS else [*found[:-1], (0, ":")]

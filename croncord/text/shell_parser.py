@@ -159,13 +159,15 @@ class _Parser:
     def pipelines(self) -> list[Pipeline]:
         found = []
         while True:
-            start, is_negated = self.next.start, bool(self._take_if("!"))
+            start = self.next.start
+            is_negated = bool(self._take_if("!"))
             commands = [self._command()]
             while operator := self._take_if("|", "|&"):
                 if operator == "|&":
                     commands[-1].redirections.append(("2>&", "1"))
                 commands.append(self._command())
-            end, then = self._end, self._take_if("&&", "||", ";", "&")
+            end = self._end
+            then = self._take_if("&&", "||", ";", "&")
             found.append(Pipeline(commands, is_negated, start, end, then or ";"))
             if not then or (then in (";", "&") and self.next.text in _LIST_ENDS):
                 return found
@@ -187,7 +189,8 @@ class _Parser:
 
     def _with_arguments(self, command: Command) -> Command:
         while self.next.kind == "redirection" or (self.next.kind == "word" and not command.parts):
-            kind, text = self.next.kind, self._take()
+            kind = self.next.kind
+            text = self._take()
             if kind == "redirection":
                 if self.next.kind != "word" or text.lstrip("0123456789") == "<<":
                     raise _Unclear

@@ -50,7 +50,8 @@ def expiries_of(files: TlsFiles) -> tuple[Expiry, ...]:
     """Return when the node's CA expires, and its certificate if that is earlier."""
     link, *intermediates = _certificates("tls_cert", files.cert)
     own = Expiry(CERTIFICATE, link.not_valid_before_utc, ends_at(link))
-    trusted, chain = _certificates("tls_ca", files.ca), []
+    trusted = _certificates("tls_ca", files.ca)
+    chain = []
     for _ in range(len(intermediates) + 1):
         anchors = [it for it in trusted if is_signed_by(link, it)]
         issuers = anchors or [it for it in intermediates if is_signed_by(link, it)]

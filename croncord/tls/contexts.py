@@ -73,7 +73,8 @@ def _loaded(protocol: int, files: TlsFiles, *, tls13_only: bool) -> ssl.SSLConte
 
 def _self_test(contexts: Contexts, files: TlsFiles) -> None:
     """Perform an in-memory handshake with this node itself, to detect errors early."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     client = contexts.raft_client.wrap_bio(to_client, to_server)
     server = contexts.raft_server.wrap_bio(to_server, to_client, server_side=True)
     try:

@@ -53,8 +53,10 @@ class Directory:
 
     def __init__(self, path: Path, at: datetime) -> None:
         """Load or create the CA in `path`. `at` is the current time."""
-        self._path, self._at = path, at
-        self.ca, self.ca_key = path / "ca.pem", path / "ca.key"
+        self._path = path
+        self._at = at
+        self.ca = path / "ca.pem"
+        self.ca_key = path / "ca.key"
         self.made_authority = False
         try:
             path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -114,7 +116,8 @@ class Directory:
         self, request: NodeCertRequest, days_left: int, days: int, *, renew: bool
     ) -> NodeFiles:
         folder = self._path / request.name
-        certificate, key = folder / "cert.pem", folder / "key.pem"
+        certificate = folder / "cert.pem"
+        key = folder / "key.pem"
         present = self._present(certificate, key, request.name)
         hosts = with_own_hosts(request.hosts or (hosts_of(present) if present else ()))
         outcome: Literal["made", "kept", "renewed"] = "made" if present is None else "renewed"

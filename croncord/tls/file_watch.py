@@ -38,7 +38,8 @@ class FileWatch:
             await clock.sleep(SETTLE_SECONDS)
             if contents != self._read():
                 continue
-            self._seen, retry_at = contents, None
+            self._seen = contents
+            retry_at = None
             try:
                 reload()
             except ConfigError as error:

@@ -56,7 +56,10 @@ def plot(
         height = max(round(bottom - top, 1), _BAR_HEIGHT_MIN)
         return f"M{x:g} {max(bottom, height):g}v-{height:g}h{width:g}v{height:g}z"
 
-    medians, maxima, failed, clipped = [], [], [], []
+    medians = []
+    maxima = []
+    failed = []
+    clipped = []
     for index, bar in enumerate(bars):
         if bar is None:
             continue

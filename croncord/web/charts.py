@@ -19,7 +19,9 @@ from croncord.web.format import count, stamp
 
 Row = Mapping[str, Any]
 
-CELL, GAP, HEIGHT = 5, 1, 20
+CELL = 5
+GAP = 1
+HEIGHT = 20
 STEP = CELL + GAP
 """Width of one run in a strip."""
 
@@ -270,7 +272,8 @@ def stacks(steps: Sequence[tuple[str, Mapping[str, int]]], zone: str) -> tuple[S
     top = max((sum(counts.values()) for _, counts in steps), default=0) or 1
     found = []
     for index, (at, counts) in enumerate(steps):
-        parts, y = [], 100.0
+        parts = []
+        y = 100.0
         unknown = [state for state in counts if state not in _STACK_ORDER]
         for state in [*unknown, *(state for state in _STACK_ORDER if state in counts)]:
             height = max(3.0, counts[state] / top * 92)

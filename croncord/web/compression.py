@@ -82,7 +82,8 @@ async def compressed(body: bytes, encoding: Encoding, level: int = 1) -> bytes:
         if encoding == "zstd"
         else zlib.compressobj(level, wbits=_GZIP_FORMAT)
     )
-    view, chunks = memoryview(body), []
+    view = memoryview(body)
+    chunks = []
     for start in range(0, len(body), CHUNK_BYTES):
         if start:
             await checkpoint()

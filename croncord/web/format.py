@@ -26,7 +26,9 @@ from croncord.text.error_line import last_line
 from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
 from croncord.text.timestamps import iso_utc
 
-_MINUTE, _HOUR, _DAY = 60, 3600, 86400
+_MINUTE = 60
+_HOUR = 3600
+_DAY = 86400
 _NEAR_DAYS = MappingProxyType({-1: "Yesterday", 0: "Today", 1: "Tomorrow"})
 _DAYS_WITHOUT_YEAR = 180
 _URL = re.compile(r"\bhttps?://[\w\[][^\s<>\"`]*", re.IGNORECASE)
@@ -292,7 +294,8 @@ def later(when: str, minutes: int) -> str:
 
 def seconds_between(start: str | datetime | None, end: str | datetime | None) -> float | None:
     """Return the seconds from start to end, None when either is unknown."""
-    first, last = instant(start), instant(end)
+    first = instant(start)
+    last = instant(end)
     return None if first is None or last is None else (last - first).total_seconds()
 
 
@@ -464,7 +467,8 @@ def person(name: str) -> str:
 
 def linked(text: str) -> Markup:
     """Escape a user's text, and turn its HTTP and HTTPS URLs into links."""
-    parts, end = [], 0
+    parts = []
+    end = 0
     for found in _URL.finditer(text):
         url = found[0]
         unopened = "".join(pair[1] for pair in ("()", "[]") if pair[0] not in url)

@@ -186,7 +186,8 @@ def discard_form(request: web.Request) -> None:
 
 
 async def _pairs(request: web.Request) -> MultiDict[str | Upload]:
-    body, at_most = request[BODY], request.client_max_size
+    body = request[BODY]
+    at_most = request.client_max_size
     if (size := request.content_length or 0) > at_most:
         raise web.HTTPRequestEntityTooLarge(at_most, size)
     is_form = request.content_type in ("", "application/x-www-form-urlencoded")
@@ -214,8 +215,10 @@ def _too_many_fields(request: web.Request) -> TooLarge:
 
 async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[str | Upload]:
     fields: MultiDict[str | Upload] = MultiDict()
-    is_for_run, run_bytes_left = has_input_files(request), BYTES_MAX
-    text_bytes, file_bytes_left = 0, FILES_BYTES_MAX
+    is_for_run = has_input_files(request)
+    run_bytes_left = BYTES_MAX
+    text_bytes = 0
+    file_bytes_left = FILES_BYTES_MAX
     _limit_of(request).check(request.content_length)
     # A form with input files can take minutes, so it reserves room for long text only if it has any.
     await request[BODY].reserve(
@@ -269,7 +272,8 @@ async def _admit_text(request: web.Request, size: int) -> None:
 
 async def _read(request: web.Request, part: BodyPartReader, at_most: int) -> tuple[bytes, int]:
     """Return the content of a part (empty if larger than `at_most` bytes) and its size."""
-    data, size = bytearray(), 0
+    data = bytearray()
+    size = 0
     while chunk := await part.read_chunk(_CHUNK_BYTES):
         size += len(chunk)
         _check_received(request)

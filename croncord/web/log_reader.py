@@ -222,7 +222,8 @@ async def without_first_lines(
 
 async def count_lines(chunks: AsyncGenerator[LogChunk, None]) -> int:
     """Count the lines, including an unterminated last line."""
-    lines, last = 0, b"\n"
+    lines = 0
+    last = b"\n"
     async with aclosing(chunks):
         async for chunk in chunks:
             lines += chunk.data.count(b"\n")

@@ -88,7 +88,8 @@ def observe(count: RequestCounter) -> Middleware:
         token = read_note.set(note)
         address = caller_address.set(auth.address_of(request))
         left = has_caller_left.set(partial(has_disconnected, request))
-        status, is_page = 500, False
+        status = 500
+        is_page = False
         try:
             response = await handler(request)
             status, is_page = response.status, _is_page(response)
@@ -145,7 +146,8 @@ def _is_poll(request: web.Request, *, is_page: bool) -> bool:
 
 def _log_denied(request: web.Request, status: int) -> None:
     """Log a denied request. It changes nothing, so the audit log does not record it."""
-    by, address = auth.caller_name(request), auth.address_of(request)
+    by = auth.caller_name(request)
+    address = auth.address_of(request)
     path = path_for_logs(request.rel_url.raw_path, status)
     _log.warning(
         "denied: %d %s %s to %s from %s",
@@ -251,7 +253,8 @@ async def check_upload(request: web.Request, caller: Caller) -> None:
     is_small = size is not None and size <= NO_FILES_LIMIT.size
     if not has_input_files(request) or (is_small and "Content-Encoding" not in request.headers):
         return
-    services, path = request.app[SERVICES], request.match_info
+    services = request.app[SERVICES]
+    path = request.match_info
     ref = path.get("job") or (await services.runs.get(caller, path["run"])).job_id
     job = await services.jobs.get(caller, ref)
     caller.require_job("run", job.tags)

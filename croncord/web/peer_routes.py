@@ -276,7 +276,8 @@ class _Calls:
 
     async def log(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
-        key, offset = _key(request), _number(request, "offset")
+        key = _key(request)
+        offset = _number(request, "offset")
         if self._logs.damaged(key):
             raise StoreError(f"this node's copy of the logs of run {key.run_id} is corrupted")
         self.log_status(key)  # raises NotFound

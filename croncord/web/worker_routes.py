@@ -68,7 +68,8 @@ class WorkerEndpoint:
         parts = request.headers[KEY_HEADER].split(" ")
         if len(parts) != len(KeyClaim._fields):
             raise Malformed(f"invalid {KEY_HEADER} header")
-        claim, address = KeyClaim(*map(unquote, parts)), address_of(request)
+        claim = KeyClaim(*map(unquote, parts))
+        address = address_of(request)
 
         def check(key: bytes) -> None:
             verifier = PeerVerifier(key, f"{request.scheme}://{request.host}")

@@ -191,7 +191,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 
 async def show_status(client: Transport, args: argparse.Namespace) -> int:
     reply = await client.call(GET_CLUSTER, ReadInput())
-    cluster, health = reply.value, health_of(reply.value)
+    cluster = reply.value
+    health = health_of(reply.value)
     if args.json:
         print_json(reply.json)
     else:
@@ -263,7 +264,8 @@ def describe_level(level: LevelView) -> str:
 
 def describe_quorum(cluster: ClusterFacts) -> str:
     """Describe the number of voters, the quorum and the fault tolerance."""
-    voters, majority = cluster.voters, cluster.majority
+    voters = cluster.voters
+    majority = cluster.majority
     if voters == 1:
         return f"The cluster has 1 voter. If it fails, {runs_without_quorum(cluster.nodes)}."
     votes = f"The cluster has {voters} voters and needs {majority} for a quorum"

@@ -161,7 +161,8 @@ async def _warn_of_quorum_loss(client: Transport, names: set[str]) -> None:
 
 async def _wait_until_idle(client: Transport, names: set[str]) -> None:
     """Wait for two consecutive polls without active runs, since a new run may be in flight."""
-    idle_polls, is_announced = 0, False
+    idle_polls = 0
+    is_announced = False
     with Progress("Waiting") as progress:
         while True:
             reply = await client.call(

@@ -85,7 +85,8 @@ def add_require_node_keys(verbs: Verbs[Any]) -> None:
 async def accept_labels(client: Transport, args: argparse.Namespace) -> int:
     """Show the current and the requested labels, and accept exactly those that were shown."""
     node = (await client.call(GET_NODE, NodeQuery(name=args.node))).value
-    name, requested = fmt.cell(node.name), node.requested_labels
+    name = fmt.cell(node.name)
+    requested = node.requested_labels
     if requested is None:
         raise Conflict(
             f"{name} has not requested other labels",

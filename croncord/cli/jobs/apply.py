@@ -82,7 +82,8 @@ async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
     If another user edits one of the jobs meanwhile, nothing is applied.
     """
     local = read_jobs(args.file, recursive=args.recursive)
-    files, request = local.files, await plan_request(client, local, args)
+    files = local.files
+    request = await plan_request(client, local, args)
     plan, is_atomic = await plan_to_apply(client, files, request)
     plan = files.located(plan)
     if args.json:

@@ -32,7 +32,8 @@ class Item:
         return str(self.job["name"])
 
     def reject(self, message: str, *, is_forbidden: bool = False) -> None:
-        self.result, self.detail = "rejected", message
+        self.result = "rejected"
+        self.detail = message
         self.exit_code = Forbidden.exit_code if is_forbidden else 1
 
 

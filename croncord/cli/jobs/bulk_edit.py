@@ -36,7 +36,8 @@ from croncord.operations.jobs import PATCH_JOB, JobUpdate
 
 async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Check the change against every selected job, and then save the jobs that it affects."""
-    fields, changes = fields_of(args), list_changes(args)
+    fields = fields_of(args)
+    changes = list_changes(args)
     items = [Item(job) for job in await selected_jobs(client, args, scripts=True)]
     if args.new_name is not None or not (fields or changes or args.command is not None):
         what = "the editor" if args.new_name is None else "--name"
@@ -63,7 +64,9 @@ class _Edit:
     """The patches of the jobs that change. `common` is the part that does not depend on the job."""
 
     def __init__(self, client: Transport, common: Json, override: str) -> None:
-        self._client, self._common, self._override = client, common, override
+        self._client = client
+        self._common = common
+        self._override = override
         self._items: list[Item] = []
         self._specs: list[JobSpec] = []
         self._patches: dict[str, Json] = {}

@@ -30,7 +30,8 @@ async def run_jobs(client: Transport, args: argparse.Namespace, request: Json) -
     ]
     for item in items:
         if item.job.get("heartbeat"):
-            item.result, item.detail = "skipped", "a heartbeat job runs outside CronCord"
+            item.result = "skipped"
+            item.detail = "a heartbeat job runs outside CronCord"
     workflows = set() if args.no_dependents else await _leave_downstream_jobs(client, items)
     if args.wait_workflow:
         workflows = {item.name for item in items}
@@ -65,7 +66,8 @@ async def _leave_downstream_jobs(client: Transport, items: Sequence[Item]) -> se
     for item in steps:
         *upstream, _ = upstream_first([item.name], lambda name: after.get(name, ()))
         if earlier := [name for name in upstream if name in selected]:
-            item.result, item.detail = "downstream", f"left to the workflow of {earlier[0]}"
+            item.result = "downstream"
+            item.detail = f"left to the workflow of {earlier[0]}"
             found.update(earlier)
     return found
 
@@ -78,10 +80,12 @@ async def _wait(client: Transport, items: Sequence[Item], workflows: set[str]) -
             progress.step(item.name)
             if item.name in workflows:
                 flow = (await wait_for_workflow(client, run, note_steps=False)).value
-                item.result, item.detail = flow.outcome, f"workflow: {flow.summary}"
+                item.result = flow.outcome
+                item.detail = f"workflow: {flow.summary}"
             else:
                 outcome = (await wait_for_all_nodes(client, run)).value.outcome
-                item.result, item.run = outcome.state, outcome.run
+                item.result = outcome.state
+                item.run = outcome.run
                 item.detail = (
                     outcome.summary if outcome.summary != outcome.state.replace("_", " ") else ""
                 )

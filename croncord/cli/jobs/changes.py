@@ -132,7 +132,8 @@ def apply_list_changes(
     """
     notes = []
     for field, (added, removed) in changes.items():
-        own, others = value_of(job, field.name), inherited.get(field.name, ())
+        own = value_of(job, field.name)
+        others = inherited.get(field.name, ())
         notes += [
             f"{it!r} is not in `{field.name}`." for it in removed if it not in (own or others)
         ]
@@ -153,7 +154,8 @@ def describe_changes(before: Job, after: Job, inherited: Inherited | None = None
     """Yield one line for each field that differs."""
     for field in FIELDS:
         name = field.name
-        old, new = value_of(before, name), value_of(after, name)
+        old = value_of(before, name)
+        new = value_of(after, name)
         if old == new:
             continue
         if name in INHERITED and not (old and new):

@@ -62,9 +62,12 @@ async def check_changes(
 
 def _with_fitting_scripts(specs: Iterable[JobSpec]) -> list[Json]:
     """Return the jobs, without the scripts that could make the request too large."""
-    jobs, bytes_left, omitted = [], _SCRIPT_BYTES_MAX, 0
+    jobs = []
+    bytes_left = _SCRIPT_BYTES_MAX
+    omitted = 0
     for spec in specs:
-        job, size = write_sparse(spec), len(msgspec.json.encode(spec.script))
+        job = write_sparse(spec)
+        size = len(msgspec.json.encode(spec.script))
         # The node needs the script of a job that admins approve, because only they can change it.
         if size <= bytes_left or spec.approver == "admin":
             bytes_left -= size

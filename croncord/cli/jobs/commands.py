@@ -277,7 +277,8 @@ _OF_SCRIPTS = frozenset(
 
 def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
     """Return the lines of `job show`. A value of "-", as for a default, has no line."""
-    retries, ping = job.retries, job.next_ping
+    retries = job.retries
+    ping = job.next_ping
     script = (
         f"{fmt.size(len(job.script.encode()))}; print it with `croncord job show NAME --script`"
     )

@@ -167,7 +167,8 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
         from croncord.cli.jobs.bulk_edit import edit_jobs  # noqa: PLC0415  # slow to import
 
         return await edit_jobs(client, args)
-    fields, changes = fields_of(args), list_changes(args)
+    fields = fields_of(args)
+    changes = list_changes(args)
     if args.new_name is not None:
         fields["name"] = args.new_name
     if args.command is None and "script" not in fields:

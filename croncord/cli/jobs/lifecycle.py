@@ -101,7 +101,8 @@ async def resume(client: Transport, args: argparse.Namespace) -> int:
     risks = await _double_runs(client, [it.job["id"] for it in items if it.result == "planned"])
     for item in items:
         if risk := risks.get(item.job["id"], ""):
-            item.result, item.detail = "unchanged", risk
+            item.result = "unchanged"
+            item.detail = risk
     return await _for_each(client, args, items, ops.RESUME_JOB)
 
 

@@ -151,7 +151,8 @@ async def _other_jobs(client: Transport, local: LocalFiles) -> tuple[list[str], 
         return [], []
     me = (await client.call(GET_ME, Input())).value
     elsewhere = names_left_out(local.left_out)
-    pruned, kept = [], []
+    pruned = []
+    kept = []
     for job in others:
         if file := elsewhere.get(job["name"]):
             text = f"Not deleting {job['name']}: it is defined in {file}, a file that is not being applied."

@@ -74,7 +74,8 @@ class Saving:
         *,
         override: str = "",
     ) -> None:
-        self._client, self._override = client, override
+        self._client = client
+        self._override = override
         self._changes = [it for it in items if it.change != "unchanged"]
         by_name = {composed(it.spec.name): it for it in files.definitions}
         self._saves = [

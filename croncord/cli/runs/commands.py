@@ -351,7 +351,9 @@ _UNAVAILABLE = {
 
 
 def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
-    log, messages, cut = run.log, run.messages, run.log.truncated_bytes
+    log = run.log
+    messages = run.messages
+    cut = run.log.truncated_bytes
     output = f"{fmt.size(log.bytes)} in {fmt.plural(log.lines, 'line')}"
     return [
         ("run", run.id),

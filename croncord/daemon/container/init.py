@@ -35,7 +35,8 @@ def start_as_child(run_node: Callable[[], int]) -> int:
     for number in PASSED_ON:
         signal.signal(number, lambda received, _frame: os.kill(node, received))
     signal.pthread_sigmask(signal.SIG_UNBLOCK, PASSED_ON)
-    ended, status = 0, 0
+    ended = 0
+    status = 0
     while ended != node:
         ended, status = os.wait()
     signal.pthread_sigmask(signal.SIG_BLOCK, PASSED_ON)

@@ -73,7 +73,8 @@ def rejoin(args: argparse.Namespace) -> int:
             if peers
             else "Pass the node's --config or --peer. Without peers, use `croncord join --replace-data`.",
         )
-    peer, node_dir = peers[args.member], DataDir(settings.data_dir)
+    peer = peers[args.member]
+    node_dir = DataDir(settings.data_dir)
     with explaining_file_errors(settings.data_dir), editing(settings.data_dir):
         if peer.name == settings.name:
             _check_is_only_voter(settings, node_dir)

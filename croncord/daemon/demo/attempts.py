@@ -60,7 +60,8 @@ class Attempts:
             Frame(line.stream, 0, int(1000 * pace * line.seconds), line.text)
             for line in transcript.lines
         ]
-        log_end, messages = LogEnd(), MessageReader()
+        log_end = LogEnd()
+        messages = MessageReader()
         log_end.feed(frames)
         for frame in frames:
             messages.feed(frame.stream, frame.payload)
@@ -94,7 +95,8 @@ class Attempts:
             KeptFile(name=name, size=len(data), sha256=hashlib.sha256(data).hexdigest())
             for name, data in contents.items()
         )
-        data, frames = b"".join(contents.values()), FullFrames()
+        data = b"".join(contents.values())
+        frames = FullFrames()
         framed = frames.add(data + msgspec.json.encode(Listing(files=kept))) + frames.end()
         return RunFiles(count=len(kept), bytes=len(data), stored=self._keep(key.files, framed))
 

@@ -80,7 +80,9 @@ async def create(directory: Path, members: Sequence[Member], now: datetime) -> A
 
 
 def _found(cluster: Simulation, members: Sequence[Member]) -> None:
-    now, cluster_id, key = cluster.now, secrets.token_hex(8), secrets.token_bytes(32)
+    now = cluster.now
+    cluster_id = secrets.token_hex(8)
+    key = secrets.token_bytes(32)
     by = f"node:{members[0].name}"
     cluster.do(InitCluster(at=now, by=by, cluster_id=cluster_id, session_key=key))
     for name, url, raft in members:
@@ -97,7 +99,8 @@ def _found(cluster: Simulation, members: Sequence[Member]) -> None:
 
 
 def _let_admin_in(cluster: Simulation) -> Access:
-    now, by = cluster.now, f"user:{ADMIN}"
+    now = cluster.now
+    by = f"user:{ADMIN}"
     session = replace(session_of(cluster.state.users[ADMIN]), id=secrets.token_urlsafe(24))
     access = Access(secrets.token_urlsafe(24), seal_link(session, cluster.state.session_key))
     token = Token(

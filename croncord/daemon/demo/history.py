@@ -149,7 +149,8 @@ class History:
             self._fail_for_a_day(f"crm-{records}", 1, _CRM_OUTAGE)
 
     def _fail_for_a_day(self, name: str, days_ago: int, script: str) -> None:
-        cluster, since = self._cluster, self._end - days_ago * _DAY
+        cluster = self._cluster
+        since = self._end - days_ago * _DAY
         cluster.at(since, partial(cluster.faults.update, {name: script}))
         cluster.at(since + _DAY, partial(cluster.faults.pop, name))
 
@@ -160,7 +161,8 @@ class History:
         self._cluster.at(last_run - 9 * _HOUR - 37 * _MINUTE, partial(self._save, mistyped, _BEN))
 
     def _plan_pause(self) -> None:
-        at, job = self._end - 3 * _HOUR, self._job("purge-carts")
+        at = self._end - 3 * _HOUR
+        job = self._job("purge-carts")
         note = "Keep the carts until the checkout bug is found"
         pause = PauseJob(at=at, by=_BEN, job_id=job.id, paused=True, note=note)
         self._cluster.at(at, partial(self._cluster.do, pause))
@@ -183,7 +185,8 @@ class History:
 
     def _plan_pings(self) -> None:
         """Let the mainframe report each dump, until it misses one and is late."""
-        cluster, job = self._cluster, self._job("mainframe-dump")
+        cluster = self._cluster
+        job = self._job("mainframe-dump")
         address = JobAddress(
             id=_id("mainframe"),
             name="mainframe",
@@ -203,20 +206,24 @@ class History:
         cluster.at(missed + late_after, cluster.raise_alarms)
 
     def _ping(self, job: Job, event: PingEvent, text: str = "") -> None:
-        cluster, by = self._cluster, "address:mainframe"
+        cluster = self._cluster
+        by = "address:mainframe"
         (address,) = cluster.state.addresses[job.id]
         ping = RecordPing(
             at=cluster.now, by=by, job_id=job.id, address_id=address.id, event=event, text=text
         )
         if run := cluster.do(ping):
-            key, frame = LogKey(run.id, run.attempt), Frame(STDOUT, 0, 0, text.encode())
+            key = LogKey(run.id, run.attempt)
+            frame = Frame(STDOUT, 0, 0, text.encode())
             nodes = list(cluster.state.nodes)
             replicas = choose_replicas(run.id, nodes[0], nodes)
             run = replace(run, log=cluster.attempts.keep_log(key, [frame]), replicas=replicas)
             cluster.do(AttachPingLog(at=cluster.now, by=by, run=run))
 
     def _save(self, spec: JobSpec, by: str) -> None:
-        state, now, job_id = self._cluster.state, self._cluster.now, _id(spec.name)
+        state = self._cluster.state
+        now = self._cluster.now
+        job_id = _id(spec.name)
         timetable = Timetable.if_saved(spec, state.jobs.get(job_id), state.calendars, now, job_id)
         next_due = timetable.job.next_due
         self._cluster.do(PutJob(at=now, by=by, job_id=job_id, spec=spec, next_due=next_due))

@@ -88,7 +88,8 @@ def write_samples(root: Path, index: int, count: int) -> None:
 def _log_last_starts(root: Path, crontab: str, user: str) -> None:
     now = int(SystemClock().now().astimezone().replace(tzinfo=UTC).timestamp())
     for times, command in re.findall(r"(?m)^((?:[-\d*/]+ ){5})(?:\{user\} )?(.*)", crontab):
-        table, wall = cron_table(times.strip()), now - 32 * 86400
+        table = cron_table(times.strip())
+        wall = now - 32 * 86400
         while (following := table.next_wall(wall)) and following < now:
             wall = following
         at = f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%S}"

@@ -57,7 +57,8 @@ class Shell:
         body = f"{_SLEEP}; export {variables}; RANDOM={seed}; eval {shlex.quote(script)}"
         self._bash.stdin.write(f'({body}) </dev/null 2>stderr; echo "@exit $?"\n'.encode())
         self._bash.stdin.flush()
-        lines, seconds = [], 0.0
+        lines = []
+        seconds = 0.0
         for text in self._bash.stdout:
             if text.startswith(b"@sleep "):
                 seconds += float(text.split()[1])

@@ -91,14 +91,17 @@ class Simulation:
 
     def raise_alarms(self) -> None:
         """Mark the jobs that are late, and record their missed pings."""
-        state, now, by = self.state, self.now, f"node:{self.leader}"
+        state = self.state
+        now = self.now
+        by = f"node:{self.leader}"
         if command := alarms(state, now, Expectations(), Deadlines(), term=self.term, by=by):
             self.do(command)
         if pings := MissedPings().unrecorded(state, now):
             self.do(RecordMissedPings(at=now, by=by, term=self.term, pings=pings))
 
     def _deliver_alerts(self) -> None:
-        now, by = self.now, f"node:{self.leader}"
+        now = self.now
+        by = f"node:{self.leader}"
         queued = self.state.deliveries
         if results := tuple(DeliveryResult(delivery_id=it, at=now, reached=True) for it in queued):
             self.do(RecordDeliveries(at=now, by=by, term=self.term, results=results))

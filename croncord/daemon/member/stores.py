@@ -115,7 +115,8 @@ class MemberStores:
 
     def other_addresses(self) -> dict[str, str]:
         """Return the HTTP addresses of the other members, by name."""
-        state, own = self._replica.state, self._settings.name
+        state = self._replica.state
+        own = self._settings.name
         return {name: state.nodes[name].http for name in members_of(state) if name != own}
 
     def _address_of(self, name: str) -> str | None:

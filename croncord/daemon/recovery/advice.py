@@ -120,7 +120,8 @@ class Advice:
 
     def restore(self) -> str:
         """Name the newest automatic backup and the command that restores it."""
-        directory, backup = self._settings.backup_directory, None
+        directory = self._settings.backup_directory
+        backup = None
         found = f"{directory} has no automatic backup, so use one of your own as FILE."
         try:
             backup = self._newest_backup()

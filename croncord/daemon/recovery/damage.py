@@ -131,7 +131,8 @@ async def wait_for_intact_members(settings: Settings, advice: Advice, clock: Clo
     Raft must not start earlier: if every member were empty, they would create a new cluster.
     """
     node_dir = DataDir(settings.data_dir)
-    urls, remind_at = _member_urls(settings, node_dir), clock.monotonic()
+    urls = _member_urls(settings, node_dir)
+    remind_at = clock.monotonic()
     while not await is_cluster_ready(urls, node_dir.record().cluster_id):
         if clock.monotonic() >= remind_at:
             remind_at = clock.monotonic() + REMINDER_SECONDS

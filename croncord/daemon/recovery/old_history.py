@@ -34,9 +34,11 @@ async def keep_history(replaced: Path, data_dir: Path, backup: Backup) -> list[s
 
     If a store is damaged, or the disk has no space for a copy, the restore warns and continues.
     """
-    kept, state = [], backup.state
+    kept = []
+    state = backup.state
     for name in ("ledger", "logs"):
-        source, target = replaced / name, data_dir / name
+        source = replaced / name
+        target = data_dir / name
         if not source.is_dir():
             break
         try:

@@ -211,8 +211,11 @@ def restore(args: argparse.Namespace) -> int:
 def _restore(
     args: argparse.Namespace, inputs: Inputs, backup: Backup, reader: BackupReader
 ) -> None:
-    settings, state, header = inputs.settings, backup.state, backup.header
-    data_dir, old_nodes = settings.data_dir, dict(state.nodes)
+    settings = inputs.settings
+    state = backup.state
+    header = backup.header
+    data_dir = settings.data_dir
+    old_nodes = dict(state.nodes)
     replaced = DataDir(data_dir).replaced_dir(SystemClock().now()) if args.replace_data else None
     user = choose_user(settings, backup)
     skipped_until = header.at if args.catch_up else SystemClock().now()
@@ -317,7 +320,9 @@ async def _make(
     backup: Backup,
     kept: list[str],
 ) -> dict[str, Any]:
-    state, header, limit = backup.state, backup.header, settings.output_bytes
+    state = backup.state
+    header = backup.header
+    limit = settings.output_bytes
     if "logs" in kept:  # they can fill the limit; the node deletes the oldest ones after its start
         limit = shutil.disk_usage(settings.data_dir).total
     unpacking = Unpacking(settings.data_dir, settings.name, output_bytes=limit)

@@ -80,7 +80,8 @@ def find_data_dir(args: argparse.Namespace) -> Path:
 
 def read_inputs(args: argparse.Namespace, backup: Backup) -> Inputs:
     """Read the files before acting as the node's user. Raises ConfigError."""
-    settings, old_file = _settings(args, backup), args.old_secret_file
+    settings = _settings(args, backup)
+    old_file = args.old_secret_file
     return Inputs(
         settings,
         configured_secret=read_secret(settings.secret_file) if settings.secret_file else None,
@@ -125,7 +126,8 @@ def plan_restore(args: argparse.Namespace, inputs: Inputs, backup: Backup) -> Pl
 
     Raises ConfigError, Conflict, StoreError, OSError.
     """
-    settings, old = inputs.settings, inputs.old_secret
+    settings = inputs.settings
+    old = inputs.old_secret
     node_dir = DataDir(settings.data_dir)
     check_old_data_is_in_place(settings.data_dir)
     if args.replace_data:
@@ -140,10 +142,12 @@ def plan_restore(args: argparse.Namespace, inputs: Inputs, backup: Backup) -> Pl
         raise _cannot_decrypt(unreadable, old=old, own=own)
     _check_space(settings.data_dir, backup.restored_bytes + TAIL_BYTES)
 
-    vault, any_vault = SecretVault(secret), SecretVault(secret, accepted=known)
+    vault = SecretVault(secret)
+    any_vault = SecretVault(secret, accepted=known)
     # An earlier secret reveals the key of a CA, so a CA stays only with the secret that encrypts it.
     ca = _decrypt_ca(vault, backup.header.encrypted_ca)
-    identity, ca_certificate = None, b""
+    identity = None
+    ca_certificate = b""
     if args.replace_data:
         # Clients trust the node's CA, which may have replaced that of the backup.
         ca = _decrypt_ca(vault, encrypted_ca(node_dir)) or ca

@@ -51,12 +51,15 @@ def choose_user(settings: Settings, backup: Backup) -> RestoredUser:
     drop-in sets `User=`, or the node is not croncord.service, the user stays and the restore only warns
     of a difference.
     """
-    name, data_dir = settings.name, settings.data_dir
+    name = settings.name
+    data_dir = settings.data_dir
     is_new_host = not DataDir(data_dir).was_used
     if is_new_host and name not in backup.state.nodes:  # under a new name, it runs the same jobs
         name = backup.header.node
-    node, of_service = backup.state.nodes.get(name), service_user(data_dir)
-    former, own = node.service_user if node else "", (of_service or owner_of(data_dir)).pw_name
+    node = backup.state.nodes.get(name)
+    of_service = service_user(data_dir)
+    former = node.service_user if node else ""
+    own = (of_service or owner_of(data_dir)).pw_name
     is_chosen = of_service is not None and drop_ins.drop_in_user() is not None
     if former == own:
         return RestoredUser(former)

@@ -49,7 +49,8 @@ CHECK_SECONDS: Final = 2.0
 
 async def run_until_startable(settings: Settings, advice: Advice, liveness: Watchdog) -> bool:
     """Return False if the node was stopped meanwhile. Raises ConfigError."""
-    node_dir, clock = DataDir(settings.data_dir), SystemClock()
+    node_dir = DataDir(settings.data_dir)
+    clock = SystemClock()
     if (
         (note := node_dir.removal())
         and note.disk
@@ -89,7 +90,8 @@ async def run_until_startable(settings: Settings, advice: Advice, liveness: Watc
 
 async def _run_while_awaited(settings: Settings, note: RemovalNote, liveness: Watchdog) -> bool:
     """Run until a user has removed or replaced the node, or taken one of its jobs back."""
-    node_dir, clock = DataDir(settings.data_dir), SystemClock()
+    node_dir = DataDir(settings.data_dir)
+    clock = SystemClock()
     with closing(FileStore(settings.data_dir / AUTONOMOUS_STORE)) as store:
         journal = Journal(store)
         journal.load()
@@ -127,7 +129,8 @@ async def run_jobs(
 ) -> bool:
     """Act like a worker that knows no member. Return False if the node was stopped meanwhile."""
     clock = SystemClock()
-    stores, must_stop = ExternalStores(settings), asyncio.Event()
+    stores = ExternalStores(settings)
+    must_stop = asyncio.Event()
     cluster = Attachment(
         greeting=Attach(name=settings.name, disk="", cluster_id=""),
         credentials=WorkerCredentials(
@@ -155,7 +158,8 @@ async def run_jobs(
         release_cause=partial(why_left_to_host, settings, is_adopted=True),
         duplicate=DuplicateMark(settings.data_dir),
     )
-    loop, signals = asyncio.get_running_loop(), (signal.SIGTERM, signal.SIGINT)
+    loop = asyncio.get_running_loop()
+    signals = (signal.SIGTERM, signal.SIGINT)
     for number in signals:
         loop.add_signal_handler(number, must_stop.set)
     loop.add_signal_handler(signal.SIGHUP, log.warning, "restart the node to change its settings")
@@ -163,7 +167,8 @@ async def run_jobs(
         async with asyncio.TaskGroup() as group:
             parts = execution.agent.run(), execution.mounts.wait(clock), liveness.run()
             tasks = [group.create_task(it) for it in parts]
-            waiting, stopping = asyncio.create_task(until()), group.create_task(must_stop.wait())
+            waiting = asyncio.create_task(until())
+            stopping = group.create_task(must_stop.wait())
             await asyncio.wait([waiting, stopping], return_when=asyncio.FIRST_COMPLETED)
             waiting.cancel()
             seconds = await shutdown.begin(settings, execution) if must_stop.is_set() else None

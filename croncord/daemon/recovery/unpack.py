@@ -168,7 +168,8 @@ class Unpacking:
 
         The other nodes rejoin without their data, so the cluster would report those logs as lost.
         """
-        count, before = 0, ""
+        count = 0
+        before = ""
         while rows := self._run_history.page(RunFilter(), limit=1000, before=before):
             local = ((row, on_disk_of(row, self._name, self.holds)) for row in rows)
             changed = [new for old, new in local if _stored_logs(new) < _stored_logs(old)]

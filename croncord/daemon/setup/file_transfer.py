@@ -107,7 +107,8 @@ class FileTransfer:
     """
 
     def __init__(self, files: NodeFiles, former: Collection[int], user: pwd.struct_passwd) -> None:
-        self._files, self._user = files, user
+        self._files = files
+        self._user = user
         self._former = {*former} - {user.pw_uid}
         self._former_groups = {it.pw_gid for it in _accounts(self._former - {0})}
         self._job_user = job_home_owner(files.data_dir)
@@ -147,7 +148,8 @@ class FileTransfer:
                 entry.set_access(entry.access._replace(uid=previous.pw_uid, gid=previous.pw_gid))
 
     def _wanted(self, entry: _Entry) -> _Access:
-        now, user = entry.access, self._user
+        now = entry.access
+        user = self._user
         if entry.kind == "data directory":
             return self._for_data_dir(now)
         if entry.kind == "configuration":
@@ -279,7 +281,9 @@ def _children(parent: _Entry) -> Iterator[_Entry]:
 def _opened(path: Path, kind: _Kind) -> Iterator[_Entry]:
     """Yield the entry at an absolute path, unless it is missing or behind a link that is not root's."""
     with contextlib.ExitStack() as stack:
-        names, descriptor, links = [*path.parts], None, 0
+        names = [*path.parts]
+        descriptor = None
+        links = 0
         while names:
             parent = descriptor
             try:

@@ -210,7 +210,8 @@ class HostSetup:
 
     def _with_copies(self, changes: Changes) -> tuple[Changes, dict[Path, bytes]]:
         """Return the values for the file, and the certificate files that have to be written."""
-        values, copies = dict(changes), {}
+        values = dict(changes)
+        copies = {}
         for setting, name in CERTIFICATE_FILES.items():
             if source := changes.get(setting):
                 copy = self.config_file.with_name(name)
@@ -242,11 +243,16 @@ class HostSetup:
 
     def _write_config(self, values: Changes) -> None:
         """Write the file, keeping its owner and mode unless that would expose a join token."""
-        path, text, owner, mode = self.config_file.resolve(), "", (0, self.user.pw_gid), 0o640
+        path = self.config_file.resolve()
+        text = ""
+        owner = (0, self.user.pw_gid)
+        mode = 0o640
         if path.exists():
-            text, status = read_text(path), path.stat()
+            text = read_text(path)
+            status = path.stat()
             if not (values.get("join_token") and status.st_mode & 0o007):
-                owner, mode = (status.st_uid, status.st_gid), status.st_mode & 0o777
+                owner = (status.st_uid, status.st_gid)
+                mode = status.st_mode & 0o777
         write_private(path, _edited(text, values).encode(), owner=owner, mode=mode)
 
     def check_can_save(self) -> None:

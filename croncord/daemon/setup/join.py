@@ -107,7 +107,8 @@ def join(args: argparse.Namespace) -> int:
 
     On a host that has joined this cluster, it starts the service and does not use the token.
     """
-    urls, token = _urls(args.urls), _token(args)
+    urls = _urls(args.urls)
+    token = _token(args)
     token_id = id_of_token(token)
     host = HostSetup(args)
     changes = host.requested_changes() | ({"role": args.role} if args.role else {})
@@ -164,7 +165,8 @@ def _urls(given: list[str]) -> list[str]:
 
 def _is_in_cluster(host: HostSetup, urls: list[str]) -> bool:
     """Return whether the data directory belongs to the cluster at those URLs."""
-    cluster_id, record = asyncio.run(cluster_id_at(urls)), host.node_dir.record()
+    cluster_id = asyncio.run(cluster_id_at(urls))
+    record = host.node_dir.record()
     if record.joins_anew and not host.node_dir.has_journal:  # such as a deregistered worker
         return False
     return cluster_id == record.cluster_id if cluster_id else bool({*urls} & {*record.urls})
@@ -172,7 +174,8 @@ def _is_in_cluster(host: HostSetup, urls: list[str]) -> bool:
 
 def _keep_node(host: HostSetup, changes: Changes, urls: list[str]) -> None:
     """Apply the options to a node that has joined. Raises Conflict if they alter its role or TLS."""
-    is_worker, role = host.node_dir.is_worker_dir, changes.pop("role", "auto")
+    is_worker = host.node_dir.is_worker_dir
+    role = changes.pop("role", "auto")
     if role != "auto" and (role == "worker") != is_worker:
         raise Conflict(
             f"this host is already a {'worker' if is_worker else 'member'} of the cluster",
@@ -234,7 +237,8 @@ def _warn_about_user(host: HostSetup, former: str | None, *, is_new_host: bool) 
     # A host that returns has kept its user, even if the cluster does not know it.
     if not former and (host.has_chosen_user or not is_new_host):
         return
-    name, has_service = host.settings_with({}).name, host.service is not None
+    name = host.settings_with({}).name
+    has_service = host.service is not None
     warning = user_effects.about_former_user(name, former or "", user, has_service=has_service)
     note(printable(warning))
 
@@ -341,7 +345,8 @@ async def _request_admission(settings: Settings, defaults: JoinDefaults) -> Join
 def _report(host: HostSetup, status: str, answer: JoinAnswer | None) -> None:
     """Print the result. There is no `answer` if the node had already joined."""
     had_joined = answer is None
-    settings, record = host.settings_with({}), host.node_dir.record()
+    settings = host.settings_with({})
+    record = host.node_dir.record()
     role = "worker" if host.node_dir.is_worker_dir else "member"
     verb = "had already joined" if had_joined else "joined"
     lines = [f"{settings.name} {verb} cluster {record.cluster_id} as a {role}."]

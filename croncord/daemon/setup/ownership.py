@@ -116,7 +116,8 @@ def check_access(data_dir: Path) -> None:
             continue
         needed = mode | (os.X_OK if path.is_dir() else 0)
         if status.st_uid != os.geteuid() and not os.access(path, needed, effective_ids=True):
-            user, owner = user_name(os.geteuid()), user_name(status.st_uid)
+            user = user_name(os.geteuid())
+            owner = user_name(status.st_uid)
             new_owner = user if user.isdecimal() else f"{user}:"
             chown = shlex.join(["chown", "-R", new_owner, str(data_dir.resolve())])
             raise ConfigError(
@@ -184,7 +185,8 @@ def acting_as(user: pwd.struct_passwd) -> Iterator[None]:
         with contextlib.suppress(ModuleNotFoundError):
             importlib.import_module(module)
     with contextlib.ExitStack() as undo:
-        groups, gid = os.getgroups(), os.getegid()
+        groups = os.getgroups()
+        gid = os.getegid()
         os.setgroups(os.getgrouplist(user.pw_name, user.pw_gid))
         undo.callback(os.setgroups, groups)
         os.setegid(user.pw_gid)

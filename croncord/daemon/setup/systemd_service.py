@@ -30,7 +30,8 @@ class SystemdService:
 
     def __init__(self, config_file: Path, data_dir: Path, *, run_as: str | None = None) -> None:
         """Raise ConfigError if the service cannot be managed, or does not read that file."""
-        self._config_file, self._data_dir = config_file, data_dir
+        self._config_file = config_file
+        self._data_dir = data_dir
         unit = unit_properties("LoadState")
         if os.geteuid() != 0 or not unit:
             cause = "this command needs root" if os.geteuid() else "systemd is not running"
@@ -196,7 +197,8 @@ def enable() -> None:
 
 def _keep_network_environment() -> None:
     """Give the service this shell's proxy and CA variables, unless it has its own."""
-    variables, path = service_unit.network_environment(os.environ), service_unit.ENVIRONMENT_FILE
+    variables = service_unit.network_environment(os.environ)
+    path = service_unit.ENVIRONMENT_FILE
     if variables and not path.exists():
         path.parent.mkdir(exist_ok=True)
         write_private(path, service_unit.environment_file_text(variables).encode())
@@ -204,11 +206,13 @@ def _keep_network_environment() -> None:
 
 
 def _wait_for(statuses: tuple[str, ...]) -> str:
-    started, shown = time.monotonic(), ""
+    started = time.monotonic()
+    shown = ""
     while True:
         # systemd may not answer in time while it reloads its units.
         unit = defaultdict(str, unit_properties("ActiveState", "SubState", "StatusText", "Job"))
-        state, status = unit["ActiveState"], unit["StatusText"]
+        state = unit["ActiveState"]
+        status = unit["StatusText"]
         if state == "active" and status.startswith(statuses):
             return status
         has_exited = state in ("inactive", "failed") or unit["SubState"].startswith("auto-restart")

@@ -67,7 +67,8 @@ def change_user(name: str, files: NodeFiles, *, was_started: bool = False) -> bo
         user = unit_user(name)
         if user and _is_in_effect(user, files):
             return False
-        is_resumed, daemon_user = PENDING.exists(), systemd_service.running_user()
+        is_resumed = PENDING.exists()
+        daemon_user = systemd_service.running_user()
         previous = daemon_user or systemd_service.configured_user() or owner_of(files.data_dir)
         pending = _begin(files, user, was_started=was_started)
         try:
@@ -88,7 +89,8 @@ def change_user(name: str, files: NodeFiles, *, was_started: bool = False) -> bo
 
 def change_owner(name: str, files: NodeFiles) -> pwd.struct_passwd:
     """Give a stopped node that has no service to this user. Raises ConfigError, Conflict."""
-    previous, user = owner_of(files.data_dir), unit_user(name)
+    previous = owner_of(files.data_dir)
+    user = unit_user(name)
     if user and user.pw_uid == previous.pw_uid:
         return user
     with _explaining_os_errors(), _node_lock(files.data_dir):
@@ -169,7 +171,8 @@ def _switch(name: str, files: NodeFiles, pending: _Pending, previous: pwd.struct
             undo.callback(accounts.delete_account, name)
             pending.former.add(user.pw_uid)
             write_private(PENDING, msgspec.json.encode(pending))
-        transfer, edit = FileTransfer(files, pending.former, user), drop_ins.UserEdit()
+        transfer = FileTransfer(files, pending.former, user)
+        edit = drop_ins.UserEdit()
         with _node_lock(files.data_dir):
             undo.callback(transfer.undo, previous)
             skipped = transfer.apply()

@@ -36,7 +36,8 @@ def about_files(
     if warning := about_adopted_entries(previous, user):
         yield warning
     data_dir = files.data_dir
-    before, after = _job_home(previous, data_dir), _job_home(user, data_dir)
+    before = _job_home(previous, data_dir)
+    after = _job_home(user, data_dir)
     if before == after or not (data_dir / "runs").exists():
         return
     owner = job_home_owner(data_dir) if before == data_dir / JOB_HOME else None
@@ -109,7 +110,8 @@ def about_jobs(data_dir: Path, user: pwd.struct_passwd) -> Iterator[str]:
 
 
 async def _jobs_of_others(data_dir: Path, user: str) -> list[str]:
-    node, cursor = DataDir(data_dir).place().identity.name, ""
+    node = DataDir(data_dir).place().identity.name
+    cursor = ""
     names: list[str] = []
     connection = find_connection(None, None, {"CRONCORD_DATA_DIR": str(data_dir)})
     client = Transport(connection)

@@ -132,7 +132,8 @@ class ChainCheck:
         before = None
         for segment in (*self._segments.values(), _Segment(following, following, head.at)):
             start = before.last.sequence + 1 if before else head.first
-            end, end_at = segment.first.sequence - 1, segment.first.previous_at
+            end = segment.first.sequence - 1
+            end_at = segment.first.previous_at
             is_expired = end_at < expired and (before is None or before.last_at < expired)
             if start <= end and not is_expired:
                 self._note_gap("truncated" if end == head.sequence else "missing", start, segment)
@@ -160,7 +161,8 @@ class ChainCheck:
         return _Segment(before.first, after.last, after.last_at)
 
     def _note_gap(self, kind: ProblemKind, start: int, following: _Segment) -> None:
-        end, at = following.first.sequence - 1, iso_utc(following.first.previous_at)
+        end = following.first.sequence - 1
+        at = iso_utc(following.first.previous_at)
         gap = f"entry {end} ({at}) is" if start == end else f"entries {start} to {end} ({at}) are"
         self.note(kind, f"{gap} missing" + (" at the end" if kind == "truncated" else ""))
 

@@ -121,7 +121,8 @@ def image_error(text: str) -> str:
 def _reference_error(reference: str) -> str:
     name, colon, tag = reference.rpartition(":")
     if not colon or "/" in tag:
-        name, tag = reference, "latest"
+        name = reference
+        tag = "latest"
     first, slash, rest = name.partition("/")
     has_registry = slash and ("." in first or ":" in first) and re.fullmatch(_REGISTRY, first)
     path = rest if has_registry else name

@@ -159,7 +159,8 @@ def _processes_dates(spec: JobSpec) -> bool:
 def _inputs(run: Run, defined: JobSpec) -> tuple[list[str], list[str]]:
     """Return the given inputs as they are compared, and as they are shown."""
     defaults = defined.default_parameter_values()
-    inputs, shown = [], []
+    inputs = []
+    shown = []
     for name, value in sorted(run.environment.items()):
         if defaults.get(name) != value:
             inputs.append(f"{name}={value}")
@@ -228,7 +229,8 @@ def covered_keys(run: Run, work: Work, spec: JobSpec) -> set[str]:
 
 def stands_in(run: Run, failure: OpenFailure, job: Job, at: dt.datetime) -> bool:
     """Whether a success is late enough to close a failure of the same work. Reruns always are."""
-    failed, work = failure.run, failure.work
+    failed = failure.run
+    work = failure.work
     if failed.flow == run.flow_id:
         # Another path or another member of the same workflow run had other inputs.
         is_other_member = bool(run.group) and failure.group == run.group
@@ -337,7 +339,8 @@ def describe_failures(failures: Collection[OpenFailure]) -> str:
 
 
 def _describe_results(failures: Collection[OpenFailure]) -> str:
-    runs, works = [it.run for it in failures], [it.work for it in failures]
+    runs = [it.run for it in failures]
+    works = [it.work for it in failures]
     nodes = {it.node for it in works} - {""}
     if len(nodes) == len(works):
         return describe_runs(runs)

@@ -12,7 +12,9 @@ HIDDEN_SOURCE: Final = "(a job that you cannot access)"
 
 
 def fan_out_errors(spec: JobSpec) -> Iterator[FieldError]:
-    items, source, target = spec.for_each.items, spec.for_each.from_job, spec.target
+    items = spec.for_each.items
+    source = spec.for_each.from_job
+    target = spec.target
     if not items and not source:
         if spec.has_groups and not target.every_node:
             yield FieldError("rollout", "needs several runs; set for_each or target.every_node")

@@ -596,7 +596,8 @@ def _job_type() -> inspect.Type:
 
 def _types_along(name: str) -> list[inspect.Type]:
     """Return the annotated type of each part of a dotted name."""
-    path, holder = [], _job_type()
+    path = []
+    holder = _job_type()
     for part in name.split("."):
         assert isinstance(holder, inspect.StructType)
         path.append(next(field.type for field in holder.fields if field.encode_name == part))

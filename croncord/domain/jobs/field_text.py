@@ -107,7 +107,8 @@ def wait_condition_text(condition: Mapping[str, Any]) -> str:
     """Format a condition in its API form in the syntax of `wait_condition`."""
     if condition["job"]:
         return f"{condition['job']}{_PREVIOUS * (condition['date'] == 'previous')}"
-    size, steady = condition["min_bytes"], condition["steady_seconds"]
+    size = condition["min_bytes"]
+    steady = condition["steady_seconds"]
     return (
         f"{condition['file']}"
         + (f",min_bytes={size}" if size else "")

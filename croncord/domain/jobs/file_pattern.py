@@ -65,5 +65,6 @@ def name_matches(pattern: str, name: str) -> bool:
 
 
 def path_matches(pattern: str, path: str) -> bool:
-    wanted, names = pattern.split("/"), path.split("/")
+    wanted = pattern.split("/")
+    names = path.split("/")
     return len(wanted) == len(names) and "\0" not in path and all(map(name_matches, wanted, names))

@@ -151,7 +151,8 @@ def misplaced_field_warnings(spec: JobSpec) -> list[str]:
 
 def explain_error(error: FieldError) -> FieldError:
     """Return the error, with more help if it is about a time, a container or a misplaced job field."""
-    field, message = error.field, error.message
+    field = error.field
+    message = error.message
     table, _, name = field.rpartition(".")
     if field + SECONDS_SUFFIX in _DURATIONS:
         message = f"cannot be combined with {name}{SECONDS_SUFFIX}; use only one of them"

@@ -115,7 +115,8 @@ def _unlikely_log_text(field: str, text: str) -> Iterator[_Doubt]:
 
 def _clock_without_colon(field: str, text: str) -> Iterator[_Doubt]:
     if clock := _CLOCK_DIGITS.fullmatch(text.strip()):
-        seconds, time = int(clock[0]), f"{int(clock[1]):02}:{clock[2] or '00'}"
+        seconds = int(clock[0])
+        time = f"{int(clock[1]):02}:{clock[2] or '00'}"
         explanation = f'means {seconds} seconds. Write "{time}" for a time of day, or "{seconds}s" for a duration'
         yield _Doubt(field, text, explanation, is_mistake=clock[0].startswith("0"))
 

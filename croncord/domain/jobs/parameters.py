@@ -93,7 +93,8 @@ def read_value(parameter: Parameter, text: str) -> str:
 def _number(text: str) -> str:
     """Validate a number, and convert a decimal comma to a point."""
     if _THOUSANDS.fullmatch(text):
-        whole, point = text.replace(",", ""), text.replace(",", ".")
+        whole = text.replace(",", "")
+        point = text.replace(",", ".")
         raise ValueError(
             f"{text!r} could be {whole} or {point}; write the number that you mean without a comma"
         )
@@ -116,7 +117,8 @@ def with_plain_defaults(parameters: Sequence[Parameter]) -> tuple[Parameter, ...
 
 
 def _with_plain_default(parameter: Parameter) -> Parameter:
-    default, values = parameter.default, parameter.by_schedule
+    default = parameter.default
+    values = parameter.by_schedule
     try:
         return msgspec.structs.replace(
             parameter,

@@ -48,7 +48,8 @@ class _Latest:
             self._put(slot, entry)
 
     def _put(self, slot: str, entry: RunEntry) -> None:
-        self.entries[slot], self._due = entry, entry.nominal_time
+        self.entries[slot] = entry
+        self._due = entry.nominal_time
         for slots in self._sets_of(slot, entry):
             slots.add(slot)
         self._count(entry, 1)
@@ -139,7 +140,8 @@ class ResultBuilder:
             return
         if run.node_left and run.shard_count == 1:  # a boot run whose worker left is no result
             return
-        entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
+        entry = RunEntry.of(run)
+        scope = overlap_scope(job.spec.target, run.target)
         slot = f"{entry.flow} {run.slot}"
         self._add_to_latest(slot, entry)
         is_first_of_due_time = len(self._latest.entries) == 1
@@ -191,7 +193,8 @@ class ResultBuilder:
 
     def _is_complete(self, entry: RunEntry, job: Job, tables: EligibilityTables) -> bool:
         """Whether all nodes have succeeded for the entry's due time or a later one."""
-        latest, conclusive = self._latest, self._conclusive
+        latest = self._latest
+        conclusive = self._conclusive
         done = sum(
             count for due, count in conclusive.due_times.items() if due >= entry.nominal_time
         )

@@ -70,7 +70,8 @@ def preview(
 
 async def schedule_notes(timetable: Timetable, now: datetime) -> list[str]:
     """Return the notes about all expressions of a job, and about its end."""
-    spec, key = timetable.job.spec, timetable.job.id
+    spec = timetable.job.spec
+    key = timetable.job.id
     notes = []
     async for expr in paced(spec.schedule):
         notes += reading_notes(expr, key)

@@ -106,7 +106,8 @@ def job_schema() -> Schema:
         properties[name] = _or(properties[name], {"type": "string"})
     for name in LOG_TEXTS:
         properties[name] = _or(properties[name], properties[name]["items"])
-    items, variables = defs["ForEach"]["properties"]["items"], properties["environment"]
+    items = defs["ForEach"]["properties"]["items"]
+    variables = properties["environment"]
     items["items"] = _or(items["items"], {"type": "number"})
     variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})
     container = defs["Container"]["properties"]

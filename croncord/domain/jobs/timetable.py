@@ -95,8 +95,10 @@ class Timetable:
     def continuing(self, old: Job, at: datetime, moved: MovedTimes | None) -> Self:
         """Return this timetable as the successor of `old`, whose processed times are not due again."""
         after = max(at, old.decided_until or at)  # times are processed slightly in advance
-        new, before = self.starting_after(after, moved), type(self)(old, self._available)
-        due, stored = new.job.next_due, old.next_due
+        new = self.starting_after(after, moved)
+        before = type(self)(old, self._available)
+        due = new.job.next_due
+        stored = old.next_due
         if old.spec.timezone != self.job.spec.timezone or after_end_delay(old.spec):
             return new
         # The remaining cases are times that an earlier release computed with other time zone rules.
@@ -111,7 +113,8 @@ class Timetable:
 
     def ran_early(self, tick: datetime) -> bool:
         """Whether the last processed time, from unknown time zone rules, stands for this later one."""
-        last, due = self.job.decided_until, self.job.next_due
+        last = self.job.decided_until
+        due = self.job.next_due
         if last is None or not last < tick <= last + _ZONE_SHIFT_MAX or (due and due <= tick):
             return False
         return not self.has(last) and self.first_after(last) == tick
@@ -122,7 +125,8 @@ class Timetable:
         No processed time becomes due again, and an unprocessed one that moves into the past stays
         due. If the job had a run at that past time, both count as one.
         """
-        job, until = self.job, max(at, self.job.decided_until or at)
+        job = self.job
+        until = max(at, self.job.decided_until or at)
         if job.next_due is not None:
             until = min(until, job.next_due - _MILLISECOND)
         pending = self._overdue(job.next_due)

@@ -288,7 +288,8 @@ def _is_invisible(character: str) -> bool:
 
 def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
     """Yield the time zone and schedule errors. An invalid zone is reported only once."""
-    zone, dst = fields.get("timezone", "UTC"), fields.get("dst", "cron")
+    zone = fields.get("timezone", "UTC")
+    dst = fields.get("dst", "cron")
     dst = dst if dst in ("cron", "once", "skip", "every") else "cron"
     if not isinstance(zone, str):
         zone = "UTC"  # already reported as a type error
@@ -384,7 +385,8 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
 def _unused_by_heartbeat(spec: JobSpec) -> Iterator[FieldError]:
     fields = write_fields(spec)
     for field in (it for it in FIELDS if not it.applies_to_heartbeats):
-        name, default = field.name, value_of({}, field.name)
+        name = field.name
+        default = value_of({}, field.name)
         if value_of(fields, name) == default:
             continue
         advice = "remove it in the job's form or file, or in the editor of `croncord job edit JOB`"

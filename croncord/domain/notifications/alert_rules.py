@@ -114,7 +114,8 @@ def with_alert(
     wanted: Sequence[JobKind],
 ) -> AlertState:
     """Open an alert. With `due`, a step, rerun or backfill for an older due time does not end it."""
-    trouble, trouble_due = alert_state.trouble, alert_state.trouble_due
+    trouble = alert_state.trouble
+    trouble_due = alert_state.trouble_due
     if _replaces_alert(kind, trouble.get(scope), wanted):
         trouble = trouble | {scope: kind}
     if due is not None:
@@ -130,7 +131,8 @@ def _replaces_alert(kind: JobKind, known: str | None, wanted: Sequence[JobKind])
     """
     if known is None:
         return True
-    is_sent, was_sent = kind in wanted, known in wanted
+    is_sent = kind in wanted
+    was_sent = known in wanted
     if is_sent != was_sent:
         return is_sent
     return kind != "too_long"
@@ -144,7 +146,8 @@ def without_removed_nodes(
     if not gone:
         return alert_state
     for scope in gone:
-        kind, due = cast("JobKind", alert_state.trouble[scope]), alert_state.trouble_due.get(scope)
+        kind = cast("JobKind", alert_state.trouble[scope])
+        due = alert_state.trouble_due.get(scope)
         alert_state = with_alert(alert_state, "", kind, due=due, wanted=wanted)
     kept = alert_state.trouble.keys() - gone
     return msgspec.structs.replace(

@@ -70,7 +70,8 @@ def _held(run: Run, notification: Notification) -> HeldResult:
 
 
 def _repeated(known: HeldResult, new: HeldResult) -> HeldResult:
-    old, last = known.result, new.result
+    old = known.result
+    last = new.result
     times = old.first_time, old.last_time, last.last_time  # results can arrive out of order
     result = replace(last, first_time=min(times), last_time=max(times), runs=old.runs + 1)
     return replace(known, result=result)

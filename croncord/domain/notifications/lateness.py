@@ -24,7 +24,8 @@ def timer_of(alert_state: AlertState) -> Timer:
 
 def timer_start(alert_state: AlertState) -> datetime | None:
     """Return None if the job cannot be late."""
-    since, restarted_at = alert_state.since, timer_of(alert_state).restarted_at
+    since = alert_state.since
+    restarted_at = timer_of(alert_state).restarted_at
     return since and max(since, restarted_at or since)
 
 
@@ -43,7 +44,8 @@ def after_unpaused(alert_state: AlertState, start: datetime, duration: timedelta
 
 def expires_at(job: Job, alert_state: AlertState) -> datetime:
     """Return the earliest time at which a job is late. Gaps in its schedule can postpone that."""
-    limit, start = job.spec.late_after_seconds, timer_start(alert_state)
+    limit = job.spec.late_after_seconds
+    start = timer_start(alert_state)
     if limit is None or start is None or has_untimed_pause(job, alert_state):
         return NEVER
     return after_unpaused(alert_state, start, timedelta(seconds=limit))
@@ -63,7 +65,8 @@ def with_success(alert_state: AlertState, job: Job, success: Run) -> AlertState:
     """End the `late` alert, and count `late_after_seconds` from the end of this run."""
     if job.spec.late_after_seconds is None:
         return replace(alert_state, is_late=False)
-    finished_at, timer = success.finished_at or success.decided_at, timer_of(alert_state)
+    finished_at = success.finished_at or success.decided_at
+    timer = timer_of(alert_state)
     since = max(alert_state.since or finished_at, finished_at)
     # A node can report a success late, after a pause or a restart of the timer.
     timer = replace(
@@ -142,7 +145,8 @@ def after_clock_return(alert_state: AlertState, at: datetime) -> AlertState | No
 
     It counts from the last success before the boot, or restarts if the job succeeded meanwhile.
     """
-    start, timer = timer_start(alert_state), timer_of(alert_state)
+    start = timer_start(alert_state)
+    timer = timer_of(alert_state)
     if alert_state.set_back is None or alert_state.since is None or start is None:
         return None
     before, after = alert_state.set_back

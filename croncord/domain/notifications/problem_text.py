@@ -142,7 +142,8 @@ def lead_lines(notification: Notification) -> list[str]:
     """Return the lines about the first problem that its alert, if there is one, leaves out."""
     if not notification.problems or STILL_OPEN in notification.problems[0].summary:
         return []
-    first, lines = notification.problems[0], []
+    first = notification.problems[0]
+    lines = []
     if first.ended_at is not None and (
         notification.is_late_report or notification.reason == OUTAGE
     ):
@@ -168,7 +169,9 @@ def problem_lines(notification: Notification, timeouts: Timeouts) -> list[str]:
     """Return the lists of the problems that the headline only counts, and then the advice."""
     if not notification.problems:
         return []
-    first, lines, listed = notification.problems[0], [], _listed(notification)
+    first = notification.problems[0]
+    lines = []
+    listed = _listed(notification)
     causes = {_lead_cause(notification): first.name}
     for section, title in _TITLES.items():
         if problems := [it for it in listed if section_of(it) == section]:
@@ -209,7 +212,8 @@ def _late_errors(problem: ProblemChange, stated: str) -> tuple[str, ...]:
 
 def _advice(notification: Notification) -> Iterator[str]:
     first = notification.problems[0]
-    kind, name = first.key.partition("/")[0], shlex.quote(first.name)
+    kind = first.key.partition("/")[0]
+    name = shlex.quote(first.name)
     if notification.reason == OUTAGE:
         yield CATCH_UP_ADVICE
     if kind == _AWAITED and first.ended_at is None and is_summary(notification):
@@ -244,7 +248,8 @@ def _listed(notification: Notification) -> list[ProblemChange]:
     One success ends both a job's failure and its lateness, and each of them says "recovered".
     """
     stated: set[tuple[str, str]] = set()
-    found, node = [], _returned_node(notification)
+    found = []
+    node = _returned_node(notification)
     for index, it in enumerate(notification.problems):
         subject = it.job_id or it.key
         parts = [part for part in it.summary.split(STILL_OPEN) if (subject, part) not in stated]

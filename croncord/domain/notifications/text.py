@@ -124,7 +124,9 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
         return " ".join(f"{problem.name} {problem.summary}".split())
     if notification.adoption:
         return _adoption_headline(notification)
-    job, zone, ended = notification.job or "a job", facts.zone, _ENDED.get(notification.reason)
+    job = notification.job or "a job"
+    zone = facts.zone
+    ended = _ENDED.get(notification.reason)
     sentences = {
         "failure": f"{job} {_HOW.get(notification.state, 'failed')}{_ending(notification, facts)}{_streak(notification)}",
         "recovery": f"{job} {_how_it_ended(notification)}{_still(notification)}",
@@ -236,7 +238,8 @@ def _event_lines(notification: Notification, facts: JobFacts) -> list[str]:
 
 
 def _other_event_lines(notification: Notification, facts: JobFacts) -> list[str]:
-    lines, zone = _result_lines(notification, facts), facts.zone
+    lines = _result_lines(notification, facts)
+    zone = facts.zone
     if notification.nominal_time is not None:
         where = f" on {notification.node}" if notification.node else ""
         attempt = f", attempt {max(1, notification.attempt)}" if notification.run_id else ""
@@ -301,7 +304,8 @@ def _runs_of(result: LateResult, zone: tzinfo) -> str:
 
 
 def _section(event: Notification, runs: str, facts: JobFacts) -> str:
-    logs, error = readable(event.excerpt.rstrip()), error_of(event)
+    logs = readable(event.excerpt.rstrip())
+    error = error_of(event)
     result = f"{event.state.replace('_', ' ')}{_ending(event, facts)}"
     lines = [f"--- {runs} on {event.node}: {result}", readable(event.detail)]
     if error not in logs and error not in event.detail:
@@ -350,7 +354,8 @@ def payload(
     for programs. `id` stays the same if a notification is delivered twice.
     """
     link = link_to(url, notification)
-    job, run = None, None
+    job = None
+    run = None
     if notification.job_id:
         job = {
             "id": notification.job_id,
@@ -457,7 +462,8 @@ def is_about_abandoned_entry(notification: Notification) -> bool:
 
 
 def _adoption_headline(notification: Notification) -> str:
-    subject, is_open = notification.job or "an entry", notification.kind == "adoption_problem"
+    subject = notification.job or "an entry"
+    is_open = notification.kind == "adoption_problem"
     if is_about_abandoned_entry(notification):
         how = "is disabled, and no job runs it" if is_open else "no longer needs a job"
         return f"the entry {notification.adoption} {how}"

@@ -18,7 +18,8 @@ def jitter_seconds(limit_seconds: int, job_id: str, nominal_ms: int) -> float:
 def with_jitter(job: Job, nominal_time: datetime) -> datetime:
     """Return the earliest start for a scheduled time. The delay stays within `end_at`."""
     seconds = jitter_seconds(job.spec.jitter_seconds, job.id, milliseconds(nominal_time))
-    delay, end_at = timedelta(seconds=seconds), job.spec.end_at
+    delay = timedelta(seconds=seconds)
+    end_at = job.spec.end_at
     if end_at is not None and nominal_time < end_at:
         delay %= end_at - nominal_time
     return nominal_time + delay

@@ -21,7 +21,8 @@ def meaning_of(codes: ExitCodes, exit_code: int) -> tuple[RunState, Reason | Non
 
 def with_meaning(run: Run, codes: ExitCodes) -> Run:
     """Return a finished attempt with the state and reason that its exit code and warnings give it."""
-    state, reason = run.state, run.reason
+    state = run.state
+    reason = run.reason
     if codes != ExitCodes() and (exit_code := _own_exit_code(run)) is not None:
         state, reason = meaning_of(codes, exit_code)
     if state is RunState.SUCCEEDED and reason is None and run.messages.warnings:

@@ -73,7 +73,8 @@ class GroupOutcome(NamedTuple):
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
         if not self.run.group:
             return describe_runs(self.runs)
-        counts, size = self.counts, len(self.runs)
+        counts = self.counts
+        size = len(self.runs)
         counts = plural(size, "run") if counts == f"{size} {self.status}" else counts
         return f"{state_words(self.status, self.run.reason)} ({counts})"
 
@@ -424,7 +425,8 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
     """Return whether a step still waits, was not needed, or is missing."""
     if job.spec.after_mode == "all" and (blocked := _blocked_join(job, earlier)):
         return blocked
-    wanted, results = conditions(job), _upstream_results(job, earlier)
+    wanted = conditions(job)
+    results = _upstream_results(job, earlier)
     if active := [name for name, result in results.items() if result == "open"]:
         return _without_run(job, "open", f"waiting for {join_names(active)}")
     if any(_starts(wanted[name], earlier[name]) for name in results):
@@ -457,7 +459,8 @@ def _follows_unneeded_step(job: Job, earlier: Mapping[str, StepOutcome]) -> bool
     For an `always` condition, that is undecided while another upstream step is active: if that one
     does work, the join has to clean up after it.
     """
-    wanted, results = conditions(job), _upstream_results(job, earlier)
+    wanted = conditions(job)
+    results = _upstream_results(job, earlier)
     may_clean_up = "open" in results.values() and _has_idle_step(earlier)
     for name in results:
         if earlier[name].passed_on != "not_needed" or _starts(wanted[name], earlier[name]):

@@ -45,7 +45,8 @@ def processed_until(
 
 def catch_up_host(spec: JobSpec) -> str:
     """Return the node to which `misfire.if_host_was_up` applies; empty if it has no effect."""
-    misfire, target = spec.misfire, spec.target
+    misfire = spec.misfire
+    target = spec.target
     if not misfire.if_host_was_up or misfire.policy != "run_once" or len(target.nodes) != 1:
         return ""
     if target.every_node or spec.has_groups or spec.wait_for or after_end_delay(spec):

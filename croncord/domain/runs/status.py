@@ -51,7 +51,8 @@ class Status(NamedTuple):
     """Whether the script went wrong, which counts toward `pause_after_failures`."""
 
 
-_S, _R = RunState, Reason
+_S = RunState
+_R = Reason
 # fmt: off
 STATUSES: Final = MappingProxyType[tuple[str, str | None], Status]({
     # A row without a reason applies to all reasons that have no row of their own.
@@ -219,7 +220,8 @@ def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
 
     Pass the total as `nodes` if some runs are not in `states`.
     """
-    state, total = worst_state(states), max(len(states), nodes)
+    state = worst_state(states)
+    total = max(len(states), nodes)
     word = state.replace("_", " ")
     count = sum(it is state for it in states)
     return word if total == 1 else f"{word} on {count} of {total} nodes"

@@ -8,7 +8,8 @@ import msgspec
 from croncord.domain.audit.verification import ChainReport
 from croncord.operations import Input, Operation, Time, View
 
-NDJSON, CSV = "application/x-ndjson", "text/csv"
+NDJSON = "application/x-ndjson"
+CSV = "text/csv"
 
 
 class AuditQuery(Input, frozen=True, kw_only=True):

@@ -47,12 +47,14 @@ class AuditPage:
         caller = auth.caller(request)
         filters = {name: request.query.get(name, "").strip() for name in (*_TEXTS, *_TIMES)}
         answer = ops.AuditPage(items=[], next_cursor=None)
-        problem, zone = "", self._frame.choices(request).zone
+        problem = ""
+        zone = self._frame.choices(request).zone
         wanted = dict(filters)
         period = TimeRange()
         try:
             period = time_range(request.query, zone, self._frame.services.clock.now())
-            since, until = period.since, period.until
+            since = period.since
+            until = period.until
             where = AuditFilter(
                 **{name: filters[name] for name in _TEXTS}, since=since, until=until
             )

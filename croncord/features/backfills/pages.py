@@ -47,7 +47,8 @@ class BackfillPages:
         return await self._form(request, await self._job(request), _typed(request.query))
 
     async def preview(self, request: web.Request) -> web.Response:
-        job, typed = await self._job(request), _typed(request.query)
+        job = await self._job(request)
+        typed = _typed(request.query)
         try:
             start = ops.BackfillStart(job=job.id, body=self._body(typed, job.timezone))
             preview = await self._backfills.preview(auth.caller(request), start)
@@ -70,7 +71,8 @@ class BackfillPages:
         return await self._frame.page(request, "backfill_preview.html", context)
 
     async def start(self, request: web.Request) -> web.Response:
-        job, form = await self._job(request), await form_of(request)
+        job = await self._job(request)
+        form = await form_of(request)
         typed = _typed(form)
         try:
             body = self._body(typed, job.timezone, str(form.get("idempotency_key", "")))
@@ -80,7 +82,8 @@ class BackfillPages:
         return see_other(_path(job), "Backfill started.")
 
     async def cancel(self, request: web.Request) -> web.Response:
-        job, form = await self._job(request), await form_of(request)
+        job = await self._job(request)
+        form = await form_of(request)
         cancel = ops.BackfillCancel(
             job=job.id, backfill=request.match_info["backfill"], kill=bool(form.get("kill"))
         )
@@ -113,7 +116,8 @@ class BackfillPages:
         typed: Mapping[str, str],
         error: CronCordError | None = None,
     ) -> web.Response:
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         active = await self._backfills.list_active(
             caller, ops.BackfillQuery(job=job.id, stale="allow")
         )

@@ -35,7 +35,8 @@ class BackfillResults:
 
     async def of(self, key: str, stored: BackfillResult) -> BackfillResult:
         """Return the derived result, or the stored one if records are missing."""
-        cache, cache_key = self._services.cache, ("backfill result", key)
+        cache = self._services.cache
+        cache_key = ("backfill result", key)
         known = cache.find(cache_key, stored)
         if known is None or known[0] != self._stamp(known[1]):
             revision = self._history.revision()
@@ -110,7 +111,8 @@ class BackfillResults:
         return len(still_needed(runs, owed)) if owed else 0
 
     async def _count_time(self, runs: list[Run], successes: "_Successes") -> Counter[_Count]:
-        by_id, counts = {run.id: run for run in runs}, Counter[_Count]()
+        by_id = {run.id: run for run in runs}
+        counts = Counter[_Count]()
         async for run in paced(current_runs(runs)):
             first = run
             while first.rerun_of in by_id:
@@ -173,13 +175,15 @@ class _Successes:
         if job.id not in self._times:
             self._times[job.id] = await self._read(job)
         if (job.id, when) not in self._works:
-            state, launches = self._services.replica.state, self._times[job.id].get(when, ())
+            state = self._services.replica.state
+            launches = self._times[job.id].get(when, ())
             done = [it for runs in launches for it in _done_by(state, job, runs)]
             self._works[job.id, when] = dict(sorted(done, key=lambda it: it[1]))
         return self._works[job.id, when]
 
     async def _read(self, job: Job) -> dict[datetime | date | None, list[list[Run]]]:
-        where, by_flow = RunFilter(job_id=job.id, since=self._since), defaultdict(list)
+        where = RunFilter(job_id=job.id, since=self._since)
+        by_flow = defaultdict(list)
         for run in await self._services.run_history.paced_page(where, limit=ALL_ROWS):
             by_flow[run.flow_id].append(run)
         by_time = defaultdict(list)
@@ -217,7 +221,8 @@ def _omitted_steps(state: ClusterState, runs: list[Run]) -> list[Job]:
     """Return the steps that a workflow run lacks, and for which no record counts."""
     if all(it.did_work and not it.rerun_of for it in runs):
         return []
-    records, omitted = WorkflowRecords(state, runs), []
+    records = WorkflowRecords(state, runs)
+    omitted = []
     handlers: set[str] = set()
     for step in records.outcome.steps:
         job = records.jobs.get(step.job_id)

@@ -87,9 +87,11 @@ class BackfillService:
 
     @implements(ops.PREVIEW_BACKFILL)
     async def preview(self, caller: Caller, request: ops.BackfillStart) -> ops.BackfillPreview:
-        state, body = await self._state_client.read(), request.body
+        state = await self._state_client.read()
+        body = request.body
         job = find_job(state, caller, request.job, "run")
-        since, until = utc_milliseconds(body.since), utc_milliseconds(body.until)
+        since = utc_milliseconds(body.since)
+        until = utc_milliseconds(body.until)
         times = self._times(job, since, until, body.max_parallel)
         each = len(job.spec.for_each.items) or 1
         if job.spec.target.every_node:

@@ -41,7 +41,8 @@ class BackfillRecorder(LeaderTask):
             if result.state == "succeeded":
                 self._succeeded[key] = result
             if result != stored:
-                at, by = to_milliseconds(self._clock.now()), f"node:{status.name}"
+                at = to_milliseconds(self._clock.now())
+                by = f"node:{status.name}"
                 await self._replica.propose(
                     PutBackfillResult(
                         at=at, by=by, term=status.term, key=key, result=result, replaces=stored

@@ -229,7 +229,8 @@ class AutomaticBackups:
         own = (it for it in files if it.node == header.node and it.cluster_id != header.cluster_id)
         found = next((it for it in own if os.access(it.path, os.R_OK) and has_jobs(it)), None)
         if found is None:
-            self._former, self._way_back = None, ""
+            self._former = None
+            self._way_back = ""
             return
         self._former = found.path
         self._way_back = (
@@ -241,14 +242,16 @@ class AutomaticBackups:
         await self._on_disk(partial(self._write, copy, kind, self._ages.now()))
         if self._failure:
             log.info("backups to %s work again", self._directory)
-        self._failure, self._keeps_failing = "", False
+        self._failure = ""
+        self._keeps_failing = False
 
     def _write(self, copy: StateCopy, kind: str, now: datetime) -> None:
         earlier = own_backups(self._directory, copy.header.node, copy.header.cluster_id)
         self.newest_at = earlier[0].at if earlier else None
         self._find_former_cluster(copy.header)
         path = self._newest = write_backup(self._directory, copy, kind)
-        self.newest_at, self._size = copy.header.at, path.stat().st_size
+        self.newest_at = copy.header.at
+        self._size = path.stat().st_size
         log.log(logging.DEBUG if kind == DAILY else logging.INFO, "wrote the backup %s", path)
         rotate(self._directory, copy.header, now)
 

@@ -85,7 +85,8 @@ class BackupService:
 
     def copy(self, *, local: bool = False) -> StateCopy:
         """Copy the state as this node has it now."""
-        status, ca = self._state_client.replica.status(), self._ca_with_key()
+        status = self._state_client.replica.status()
+        ca = self._ca_with_key()
         return copy_for_backup(
             self._state_client.state,
             node=self._name,
@@ -151,7 +152,8 @@ class BackupService:
 
     async def _entries(self, head: ChainHead | None) -> AsyncIterator[list[AuditEntry]]:
         """Yield audit entries up to the state's head, from which a restore continues the chain."""
-        before, last = "", head.sequence if head else 0
+        before = ""
+        last = head.sequence if head else 0
         while self._audit is not None:
             entries, before = self._audit.page(
                 AuditFilter(), limit=_ENTRIES_PER_FRAME, before=before

@@ -78,7 +78,9 @@ class CalendarFeeds(LeaderTask):
                 await self._refresh(calendar, calendar.source, status.term)
 
     async def _refresh(self, calendar: Calendar, source: CalendarSource, term: int) -> None:
-        name, periods, error = calendar.spec.name, None, ""
+        name = calendar.spec.name
+        periods = None
+        error = ""
         try:
             url = self._open(name, source.sealed)
             periods = await self._read(url, calendar.spec.timezone)

@@ -198,14 +198,16 @@ def _components(text: str) -> Iterator[_Component]:
 
 def _unfolded_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each non-empty unfolded line with its number."""
-    whole, first = "", 1
+    whole = ""
+    first = 1
     for number, line in enumerate(text.split("\n"), 1):
         if line[:1] in {" ", "\t"}:
             whole += line[1:]
             continue
         if whole.strip():
             yield first, whole
-        whole, first = line, number
+        whole = line
+        first = number
     if whole.strip():
         yield first, whole
 

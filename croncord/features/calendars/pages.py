@@ -92,7 +92,8 @@ class CalendarPages:
         return await self._show(request)
 
     async def _show(self, request: web.Request, error: CronCordError | None = None) -> web.Response:
-        caller, name = auth.caller(request), request.match_info["name"]
+        caller = auth.caller(request)
+        name = request.match_info["name"]
         calendar = await self._get(request)
         today = self._frame.services.clock.now().astimezone(zone_info(calendar.timezone)).date()
         first = _first_day(request.query.get("month", ""), today)
@@ -138,7 +139,8 @@ class CalendarPages:
 
     async def _submit(self, request: web.Request, existing: CalendarView | None) -> web.Response:
         """Save the submitted form, or only preview the result."""
-        caller, typed = auth.caller(request), await _typed(request)
+        caller = auth.caller(request)
+        typed = await _typed(request)
         caller.require("operator")
         name = typed["name"] if existing is None else existing.name
         try:

@@ -153,7 +153,8 @@ class CalendarService:
     async def _views(self, caller: Caller, calendars: Sequence[Calendar]) -> list[CalendarView]:
         if not calendars:
             return []
-        state, today = self._state_client.state, self._state_client.now().date()
+        state = self._state_client.state
+        today = self._state_client.now().date()
         jobs = await job_names_by(state, caller, lambda spec: spec.calendar_names)
         counting = await job_names_by(state, caller, lambda spec: spec.business_days.calendars)
         return [

@@ -41,7 +41,8 @@ async def commit_parts(
 
     Only the last part gets the request's idempotency key, so a known key means that all are done.
     """
-    count, total = 0, sum(map(len, parts))
+    count = 0
+    total = sum(map(len, parts))
     for part in parts:
         try:
             with handling_repetition(enabled=part is not parts[-1]):

@@ -66,7 +66,8 @@ class Deleter:
         return DeletionPlan(body, jobs, rejections)
 
     def preview(self, caller: Caller, plan: DeletionPlan) -> ops.DeletionResult:
-        state, total = self._cluster.state, len(plan.jobs)
+        state = self._cluster.state
+        total = len(plan.jobs)
         kept = _fitting(plan.jobs)
         undo = undo_text(caller, plan.jobs, total, kept)
         if kept and _displaces_others(state, plan.jobs):
@@ -75,7 +76,8 @@ class Deleter:
         return ops.DeletionResult(items=items, deletion=None, restorable=kept, undo=undo)
 
     async def commit(self, caller: Caller, plan: DeletionPlan) -> ops.DeletionResult:
-        cluster, body = self._cluster, plan.body
+        cluster = self._cluster
+        body = plan.body
         deletion = secrets.token_hex(6)
 
         async def delete_all(jobs: Sequence[Job]) -> None:

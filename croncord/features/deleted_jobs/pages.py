@@ -52,10 +52,12 @@ class DeletionPages:
 
     async def confirm(self, request: web.Request) -> web.Response:
         """Ask before deleting a job. `?next=` is the list to return to."""
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
         caller.require_job("edit", job.tags)
-        state, origin = services.replica.state, request.query.get("next", "")
+        state = services.replica.state
+        origin = request.query.get("next", "")
         dependents, has_hidden = services.jobs.checks.blocking_dependents(caller, job.id)
         stored = find_job(state, caller, job.id)
         context = {
@@ -82,7 +84,8 @@ class DeletionPages:
     async def delete_selected(self, request: web.Request) -> web.Response:
         """Ask for confirmation, or delete the jobs if the form has their number."""
         post = await form_of(request)
-        caller, services = _editor(request, post), self._frame.services
+        caller = _editor(request, post)
+        services = self._frame.services
         caller.require_some_job("edit")
         selection = Selection.of(post)
         jobs, total = await selection.jobs(services.jobs, caller, limit=JOBS_MAX)
@@ -154,13 +157,15 @@ class DeletedJobPages:
 
     async def show_list(self, request: web.Request) -> web.Response:
         """Show a page of deletions, or a page of the jobs of one deletion."""
-        caller, given = auth.caller(request), request.query
+        caller = auth.caller(request)
+        given = request.query
         query = ops.DeletedJobsQuery(q=given.get("q", ""), deletion=given.get("deletion", ""))
         groups: dict[str, list[DeletedJob]] = {}
         for deleted in reversed(await self._service.matching(caller, query)):
             groups.setdefault(deleted.deletion, []).append(deleted)
         if query.deletion and groups:
-            jobs, size = _by_name(groups[query.deletion]), SIZE
+            jobs = _by_name(groups[query.deletion])
+            size = SIZE
             page = sliced(jobs, given, size)
             deletions = [self._deletion(caller, jobs, page["items"])]
         else:
@@ -205,7 +210,8 @@ class DeletedJobPages:
         return await self._frame.page(request, "deleted_job.html", context)
 
     async def restore(self, request: web.Request) -> web.Response:
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         refs = await self._selected(caller, post)
         if not refs:
             return see_other("/jobs", "These jobs have already been restored or purged.")

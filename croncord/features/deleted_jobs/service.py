@@ -74,7 +74,8 @@ class DeletedJobService:
     @implements(ops.PURGE_JOBS)
     async def purge(self, caller: Caller, request: ops.PurgeRequest) -> None:
         caller.require_some_job("edit")
-        cluster, refs = self._cluster, request.body.jobs
+        cluster = self._cluster
+        refs = request.body.jobs
         state = await cluster.read()
         if cluster.original_outcome(PurgeJobs) is not None:
             return
@@ -118,7 +119,8 @@ def _awaiting_kills(state: ClusterState, jobs: Iterable[Job]) -> Iterator[Reject
 
 def _only(known: DeletedJobs, ref: str) -> DeletedJob:
     """Return the one job that `ref` can mean, because purging cannot be undone."""
-    deleted, found = known.find(ref), known.all(ref)
+    deleted = known.find(ref)
+    found = known.all(ref)
     if len(found) > 1:
         raise Conflict(
             f"{len(found)} deleted jobs have the name {deleted.job.name!r}",

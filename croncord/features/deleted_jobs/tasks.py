@@ -24,7 +24,8 @@ class ExpiredJobPurger(LeaderTask):
 
     async def step(self, _status: ReplicaStatus) -> None:
         # Correcting a clock that jumped ahead would not bring the jobs back.
-        reached, deleted = self._ages.now(), self._replica.state.deleted_jobs
+        reached = self._ages.now()
+        deleted = self._replica.state.deleted_jobs
         for part in in_parts(it.job.id for it in deleted.values() if it.purge_at <= reached):
             at = to_milliseconds(self._clock.now())
             await self._replica.propose(PurgeJobs(at=at, job_ids=tuple(part), only_expired=True))

@@ -245,7 +245,8 @@ def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -
 
     The copies of the host's variables that 0.5.0 made are dropped, unless one was edited.
     """
-    merged, copied = dict(now.environment), copied_variables(now)
+    merged = dict(now.environment)
+    copied = copied_variables(now)
     own = {name: it for name, it in merged.items() if name in {*settings, "SHELL", "PATH"}}
     # Only one digest of all values is stored. It shows that no copied one was edited.
     on_host = {name: it for name, it in wanted.environment.items() if name in own}

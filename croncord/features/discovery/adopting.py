@@ -78,7 +78,8 @@ class AdoptionPlan:
     def __init__(
         self, services: Services, caller: Caller, request: AdoptionRequest, imported: ImportedJobs
     ) -> None:
-        self._services, self._request = services, request
+        self._services = services
+        self._request = request
         self._caller = dataclasses.replace(caller, is_adopting=True)
         self._authors = Authors(services)
         self._state = services.replica.state
@@ -96,7 +97,8 @@ class AdoptionPlan:
             if item.owned is None or item.view is None:
                 continue
             if item.view.state in ("adopting", "adopted"):
-                item.result, item.reason = "unchanged", f"the entry is already {item.view.state}"
+                item.result = "unchanged"
+                item.reason = f"the entry is already {item.view.state}"
                 continue
             try:
                 draft = self._usable_draft(host, item, drafts.get(item.owned.entry.id))
@@ -126,10 +128,12 @@ class AdoptionPlan:
     def _candidate(
         self, host: NodeEntries, item: Selected, owned: Owned, draft: Draft, taken: set[str]
     ) -> _Candidate:
-        state, node = self._state, host.node
+        state = self._state
+        node = host.node
         spec = adopted_jobs.trusted_spec(draft, owned.entry, node)
         job = owned.job or self._job_of_command(node, owned.entry, spec, taken)
-        item.version, item.differences = draft.fingerprint, [*draft.differences]
+        item.version = draft.fingerprint
+        item.differences = [*draft.differences]
         item.notes = [*draft.notes]
         repeated = {it.text for it in draft.differences}
         item.warnings = [it for it in draft.warnings if it not in repeated]
@@ -189,7 +193,8 @@ class AdoptionPlan:
         """Return why no node would run the job now."""
         key = job.id if job else (spec.target.nodes, spec.user, spec.limits.cpu_percent)
         if key not in self._node_faults:
-            state, client = self._state, self._services.state_client
+            state = self._state
+            client = self._services.state_client
             reports = client.node_reports()
             where = placement(state, reports, spec, job)
             found = JobWarnings(state, self._caller, client.now(), reports).about_nodes(spec, job)
@@ -243,7 +248,8 @@ class AdoptionPlan:
             it.item.notes.append(_EVERY_NODE)
 
     def _decide_autonomy(self, it: _Candidate) -> None:
-        item, obstacle = it.item, adopted_jobs.why_not_autonomous(self._state, it.spec)
+        item = it.item
+        obstacle = adopted_jobs.why_not_autonomous(self._state, it.spec)
         known = ADOPTIONS.of(self._state).get(it.job.id) if it.job else None
         # A job that was adopted at feature level 6 has the value that its user left.
         is_new = not known or not (
@@ -294,7 +300,8 @@ class AdoptionPlan:
         state = self._services.replica.state
         for it in self._candidates:
             job_id = it.job.id if it.job else job_ids[it.spec.name]
-            job, known = state.jobs.get(job_id), ADOPTIONS.of(state).get(job_id)
+            job = state.jobs.get(job_id)
+            known = ADOPTIONS.of(state).get(job_id)
             if it.job and job is None:
                 raise Conflict(
                     f"nothing was adopted, because the job {it.job.name} was just deleted"

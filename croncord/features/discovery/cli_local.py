@@ -153,7 +153,8 @@ def _leave_out_retargeted(entries: list[Entry], retargeted: set[str]) -> list[En
 def _previewed(
     machine: Machine, host: HostEntries, found: Found, retargeted: set[str]
 ) -> PlannedMove:
-    entry, now = found.entry, machine.now()
+    entry = found.entry
+    now = machine.now()
     warnings = [entry.obstacle] if entry.obstacle else []
     until = delayed_until(found, now)
     if until is None or until - now > WAIT_MAX:

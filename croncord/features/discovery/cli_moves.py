@@ -88,10 +88,8 @@ async def update(client: Transport, args: argparse.Namespace) -> int:
         return (await client.call(ops.UPDATE_ADOPTED_JOBS, given, is_idempotent=body.dry_run)).value
 
     async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
-        jobs, versions = (
-            tuple(it.job for it in ready if it.job),
-            {it.id: it.version for it in ready},
-        )
+        jobs = tuple(it.job for it in ready if it.job)
+        versions = {it.id: it.version for it in ready}
         return await call(ops.UpdateRequest(jobs=jobs, versions=versions))
 
     preview = await call(ops.UpdateRequest(jobs=tuple(args.trailing), all=args.all, dry_run=True))
@@ -120,10 +118,8 @@ async def keep_or_pause(client: Transport, args: argparse.Namespace) -> int:
         return (await client.call(operation, given, is_idempotent=body.dry_run)).value
 
     async def start(ready: Sequence[ops.PlannedMove]) -> ops.PlannedMoves:
-        jobs, versions = (
-            tuple(it.job for it in ready if it.job),
-            {it.id: it.version for it in ready},
-        )
+        jobs = tuple(it.job for it in ready if it.job)
+        versions = {it.id: it.version for it in ready}
         return await call(ops.ChangedJobs(jobs=jobs, versions=versions))
 
     preview = await call(ops.ChangedJobs(jobs=tuple(args.trailing), dry_run=True))
@@ -218,13 +214,15 @@ async def _follow(client: Transport, request: str, move: str) -> ops.MoveProgres
     """Return the progress once it is finished, or once no entry has finished for a long time."""
     if move != "change":
         note(f"Waiting for the {move}, which usually takes less than a minute.")
-    left, changed_at = 0, time.monotonic()
+    left = 0
+    changed_at = time.monotonic()
     with Progress(move.capitalize()) as bar:
         while True:
             progress = await _progress(client, request)
             waiting = [it for it in progress.items if it.status in _MOVING]
             if len(waiting) != left:
-                left, changed_at = len(waiting), time.monotonic()
+                left = len(waiting)
+                changed_at = time.monotonic()
             if not waiting or time.monotonic() - changed_at >= PATIENCE_SECONDS:
                 return progress
             first = waiting[0]

@@ -112,7 +112,8 @@ def _job(item: PlannedMove) -> str:
 
 def accepted_kinds(args: argparse.Namespace, items: Sequence[PlannedMove]) -> set[str]:
     """Return the kinds of `--accept`, and those that the user accepts when asked."""
-    accepted, declined = set(args.accept), set[str]()
+    accepted = set(args.accept)
+    declined = set[str]()
     is_interactive = can_ask() and not args.yes and not args.dry_run
     for kind in sorted({kind for it in items for kind in it.kinds} - accepted):
         names = [it.job or it.id for it in items if kind in it.kinds and not it.kinds & declined]

@@ -55,7 +55,8 @@ class NodeEntries:
         adoptions: list[Adoption],
         imported: ImportedJobs,
     ) -> None:
-        self.node, self.reading = node, reading
+        self.node = node
+        self.reading = reading
         reply = reading.reply
         self.inventory = reply if isinstance(reply, Inventory) else Inventory()
         self.host = HostEntries(self.inventory)
@@ -162,7 +163,8 @@ class NodeEntries:
 
     def _conflict(self, adoption: Adoption, owned: Owned) -> str:
         found = self.host.conflict(adoption, owned.job) if self._is_current(adoption) else ""
-        job, has_reply = owned.job, isinstance(self.reading.reply, Inventory)
+        job = owned.job
+        has_reply = isinstance(self.reading.reply, Inventory)
         is_watched = adoption.phase == "adopted" and has_reply and self._is_current(adoption)
         if job and is_watched and (compared := self.host.changes.compare(adoption, job)):
             return found or alert_text(adoption, job, compared)

@@ -69,15 +69,18 @@ class InventoryPage:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show a page of all entries, or of the nodes that have the entry in `group`."""
-        caller, given = auth.caller(request), request.query
-        query, group = query_of(caller, given), given.get("group", "")
+        caller = auth.caller(request)
+        given = request.query
+        query = query_of(caller, given)
+        group = given.get("group", "")
         if given.get("refresh"):
             await self._service.entries(caller, replace(query, refresh=True))
             return see_other(address(PATH, given, refresh=None))
         found = in_any_state = await self._service.entries(caller, query)
         if query.state:
             in_any_state = await self._service.entries(caller, replace(query, state=""))
-        counts, users = Counter[str](), Counter[str]()
+        counts = Counter[str]()
+        users = Counter[str]()
         async for entry in paced(in_any_state.items):
             if group in ("", entry.group):
                 counts[entry.state] += 1
@@ -105,7 +108,8 @@ class InventoryPage:
         return await self._frame.page(request, "discover.html", context)
 
     def _row(self, entries: list[ops.DiscoveredEntry]) -> Row:
-        first, states = entries[0], Counter[str](it.state for it in entries)
+        first = entries[0]
+        states = Counter[str](it.state for it in entries)
         state = self._frame.services.replica.state
         job = state.job_named(first.job) if first.job else None
         adoption = ADOPTIONS.of(state).get(job.id if job else first.id)

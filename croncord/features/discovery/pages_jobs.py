@@ -30,7 +30,8 @@ class ChangePage:
         return [web.get(f"{PATH}/changes", self.show), web.post(f"{PATH}/changes", self.choose)]
 
     async def show(self, request: web.Request, refusal: str = "") -> web.Response:
-        caller, jobs = auth.caller(request), (request.query.get("job", ""),)
+        caller = auth.caller(request)
+        jobs = (request.query.get("job", ""),)
         caller.require("admin")
         job = find_job(self._frame.services.replica.state, caller, jobs[0])
         update = ops.JobsUpdate(body=ops.UpdateRequest(jobs=jobs, dry_run=True))
@@ -45,24 +46,26 @@ class ChangePage:
         return await self._frame.page(request, "discover_changes.html", context, status=status)
 
     async def choose(self, request: web.Request) -> web.Response:
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         caller.require("admin")
         state = self._frame.services.replica.state
         job = find_job(state, caller, request.query.get("job", ""))
-        jobs, versions = (job.name,), {str(post.get("id", "")): str(post.get("version", ""))}
+        jobs = (job.name,)
+        versions = {str(post.get("id", "")): str(post.get("version", ""))}
         given = ops.ChangeResponse(body=ops.ChangedJobs(jobs=jobs, versions=versions))
         match post.get("choice"):
             case "keep":
-                done, moves = "Kept", await self._service.keep(caller, given)
+                done = "Kept"
+                moves = await self._service.keep(caller, given)
             case "pause":
-                done, moves = "Paused", await self._service.pause(caller, given)
+                done = "Paused"
+                moves = await self._service.pause(caller, given)
             case "update":
                 accept = tuple(map(str, post.getall("accept", ())))
                 body = ops.UpdateRequest(jobs=jobs, versions=versions, accept=accept)
-                done, moves = (
-                    "Updated",
-                    await self._service.update(caller, ops.JobsUpdate(body=body)),
-                )
+                done = "Updated"
+                moves = await self._service.update(caller, ops.JobsUpdate(body=body))
             case _:
                 raise Invalid([FieldError("choice", "must be keep, update or pause")])
         adoption = ADOPTIONS.of(state).get(job.id)

@@ -80,8 +80,10 @@ class MovePages:
 
     async def _chosen(self, request: web.Request) -> Chosen:
         """Resolve the selection in a URL."""
-        caller, given = auth.caller(request), request.query
-        query, is_adoption = query_of(caller, given), _is_adoption(request)
+        caller = auth.caller(request)
+        given = request.query
+        query = query_of(caller, given)
+        is_adoption = _is_adoption(request)
         if given.get("host"):
             return Chosen(node=given["host"])
         if given.get("job") and not is_adoption:
@@ -89,7 +91,8 @@ class MovePages:
         if given.get("undo"):
             moved = await self._moved(caller, given["undo"])
             return Chosen(tuple(it.id for it in moved if it.status != "failed"))
-        ids, groups = given.getall("id", []), set(given.getall("group", ()))
+        ids = given.getall("id", [])
+        groups = set(given.getall("group", ()))
         if not groups and not given.get("all"):
             return Chosen(tuple(ids[: ops.IDS_MAX]), excess=len(ids[ops.IDS_MAX :]))
         found = await self._service.entries(caller, query)
@@ -172,13 +175,15 @@ class MovePages:
 
     async def confirm(self, request: web.Request) -> web.Response:
         """Start moving exactly the previewed entries. Each line of `entries` is `VERSION ID`."""
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         caller.require("admin")
         lines = (it.partition(" ") for it in str(post.get("entries", "")).split("\n") if it.strip())
         versions = {entry.strip(): version for version, _, entry in lines}
         if not 0 < len(versions) <= ops.IDS_MAX:
             raise Invalid([FieldError("entries", f"must have 1 to {ops.IDS_MAX:,} entries")])
-        chosen, tags = Chosen(tuple(versions)), str(post.get("tags", ""))
+        chosen = Chosen(tuple(versions))
+        tags = str(post.get("tags", ""))
         accept = tuple(map(str, post.getall("accept", ())))
         try:
             async with self._confirming:

@@ -30,9 +30,11 @@ def preview_release(host: NodeEntries, item: Selected) -> None:
     entry, adoption, job = item.owned
     is_owned = adoption is not None and adoption.is_owned
     if item.view.state == "releasing":
-        item.result, item.reason = "unchanged", "the entry is already being released"
+        item.result = "unchanged"
+        item.reason = "the entry is already being released"
     elif not is_owned and entry.marker is None:
-        item.result, item.reason = "unchanged", "the entry is not adopted"
+        item.result = "unchanged"
+        item.reason = "the entry is not adopted"
     elif _only_ends_record(host, item.owned):
         item.result = "ready"
         paused = ", but the job is paused" if job else ""
@@ -85,7 +87,9 @@ def _explain(host: NodeEntries, item: Selected, owned: Owned) -> None:
 
 
 def _explain_job(host: NodeEntries, item: Selected, owned: Owned, job: Job) -> None:
-    entry, adoption, scheduler = owned.entry, owned.adoption, scheduler_of(owned.entry.kind)
+    entry = owned.entry
+    adoption = owned.adoption
+    scheduler = scheduler_of(owned.entry.kind)
     item.notes.append("the job is paused, and keeps its history")
     if adoption and (found := host.host.changes.compare(adoption, job)) and not entry.is_active:
         item.warnings += (f"cron also runs the similar line `{it.command}`" for it in found.gained)

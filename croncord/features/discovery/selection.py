@@ -38,9 +38,13 @@ class Selected:
         return cls(view.id, owned, view, job=view.job)
 
     def refuse(self, reason: str) -> None:
-        self.result, self.reason, self.change = "refused", reason, None
+        self.result = "refused"
+        self.reason = reason
+        self.change = None
         self.job = self.view.job if self.view else None
-        self.notes, self.warnings, self.differences = [], [], []
+        self.notes = []
+        self.warnings = []
+        self.differences = []
 
     def confirm(self, accept: Collection[str]) -> None:
         """Make the entry ready if all its differences are accepted."""
@@ -50,7 +54,8 @@ class Selected:
             return
         options = " ".join(dict.fromkeys(f"--accept {it.kind}" for it in missing))
         texts = "; also, ".join(it.text.partition("\n")[0] for it in missing)
-        self.result, self.reason = "refused", f"{texts}; to continue anyway, add {options}"
+        self.result = "refused"
+        self.reason = f"{texts}; to continue anyway, add {options}"
 
     def as_planned(self) -> PlannedMove:
         shown = ("file", "user", "schedule", "command")

@@ -52,8 +52,11 @@ class DiscoveryService:
         state = await self._client.read(stale=bool(query.stale))
         nodes = _nodes(state, [query.node] if query.node else state.nodes)
         hosts = await self._fleet.entries(nodes, refresh=query.refresh)
-        now, words = self._client.now(), query.q.casefold().split()
-        items, hidden, failed = [], 0, 0
+        now = self._client.now()
+        words = query.q.casefold().split()
+        items = []
+        hidden = 0
+        failed = 0
         for host in hosts:
             for owned in host.owned:
                 await checkpoint()
@@ -72,14 +75,16 @@ class DiscoveryService:
     @implements(ops.ADOPT_ENTRIES)
     async def adopt(self, caller: Caller, given: ops.EntryAdoption) -> ops.PlannedMoves:
         caller.require("admin")
-        body, state = given.body, await self._read_for_move()
+        body = given.body
+        state = await self._read_for_move()
         _require_one(ids=body.ids, node=body.node)
         ids = ids_by_node(body.ids)
         scans = {name: Scan(drafts=tuple(it)) for name, it in ids.items()}
         readings = await self._read(state, scans or {body.node: Scan(drafts="all")})
         async with self._planning:
             hosts, imported = await self._fleet.combined(readings)
-            plan, items = AdoptionPlan(self._services, caller, body, imported), []
+            plan = AdoptionPlan(self._services, caller, body, imported)
+            items = []
             for host in hosts:
                 chosen = ids.get(host.node) or _whole_host(host, "adopt")
                 selected = select(host, chosen, self._client.now())
@@ -94,7 +99,8 @@ class DiscoveryService:
     @implements(ops.RELEASE_ENTRIES)
     async def release(self, caller: Caller, given: ops.EntryRelease) -> ops.PlannedMoves:
         caller.require("admin")
-        body, state = given.body, await self._read_for_move()
+        body = given.body
+        state = await self._read_for_move()
         _require_one(ids=body.ids, job=body.job, node=body.node)
         of_job = _adoption_of_job(state, caller, body.job) if body.job else None
         ids = ids_by_node(body.ids)
@@ -102,8 +108,10 @@ class DiscoveryService:
         _require_members(state, nodes)
         readings = await self._read(state, dict.fromkeys(nodes, Scan(is_brief=True)))
         hosts, _ = await self._fleet.combined(readings)
-        now, request = self._client.now(), secrets.token_hex(8)
-        items, changes = [], {}
+        now = self._client.now()
+        request = secrets.token_hex(8)
+        items = []
+        changes = {}
         for host in hosts:
             if of_job is not None:
                 selected = [_item_of(host, of_job, now)]
@@ -116,7 +124,8 @@ class DiscoveryService:
                     change = released(
                         state, host, item.owned, request=request, at=now, by=caller.name
                     )
-                    changes[change.adoption.key], item.result = change, "started"
+                    changes[change.adoption.key] = change
+                    item.result = "started"
         if changes:
             with handling_repetition():
                 await self._client.propose(
@@ -129,7 +138,8 @@ class DiscoveryService:
     @implements(ops.UPDATE_ADOPTED_JOBS)
     async def update(self, caller: Caller, given: ops.JobsUpdate) -> ops.PlannedMoves:
         caller.require("admin")
-        body, state = given.body, await self._read_for_move("keep")
+        body = given.body
+        state = await self._read_for_move("keep")
         _require_one(jobs=body.jobs, all=body.all)
         if body.entry and len(body.jobs) != 1:
             raise Invalid([FieldError("entry", "needs exactly one job")])
@@ -175,7 +185,9 @@ class DiscoveryService:
         caller.require("admin")
         state = await self._read_for_move(choice)
         found = await self._items(state, _adoptions_of(state, caller, body.jobs))
-        now, request, changes = self._client.now(), secrets.token_hex(8), []
+        now = self._client.now()
+        request = secrets.token_hex(8)
+        changes = []
         async for host, item in paced(found):
             try:
                 changed = Changed(host, item)
@@ -365,7 +377,8 @@ def _planned(request: str | None, items: Iterable[Selected]) -> ops.PlannedMoves
 
 def _status(state: ClusterState, adoption: Adoption) -> ops.MoveStatus:
     status: Literal["adopting", "releasing", "adopted", "released", "failed"]
-    reason, job = adoption.problem, state.jobs.get(adoption.key)
+    reason = adoption.problem
+    job = state.jobs.get(adoption.key)
     handed_over_at: datetime | None = None
     if adoption.is_moving:
         status = (

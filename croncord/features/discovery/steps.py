@@ -38,7 +38,8 @@ _MAY_HAVE_RUN: Final = "the backup is from the middle of a handover; the host ma
 
 def order_for(state: ClusterState, adoption: Adoption) -> Order:
     """Return what the node has to do for an adoption that is moving."""
-    job_id, entry = adoption.job_id, replace(adoption.entry, baseline=None)
+    job_id = adoption.job_id
+    entry = replace(adoption.entry, baseline=None)
     if adoption.phase == "adopting":
         after = adoption.handed_over_at
         return Order(
@@ -69,7 +70,9 @@ class Steps:
     """The changes for one adoption at one moment. Each can raise ScheduleError."""
 
     def __init__(self, state: ClusterState, adoption: Adoption, now: datetime) -> None:
-        self._state, self._adoption, self._now = state, adoption, now
+        self._state = state
+        self._adoption = adoption
+        self._now = now
         self._job = state.jobs.get(adoption.key)
 
     def after(self, result: Result) -> AdoptionChange:
@@ -120,7 +123,8 @@ class Steps:
         the node's return, the job catches up on its last time, unless the host has run the entry
         since.
         """
-        adoption, at = self._adoption, self._adoption.handed_over_at
+        adoption = self._adoption
+        at = self._adoption.handed_over_at
         if adoption.is_owned or at is None or adoption.requested_by != f"node:{adoption.node}":
             return []
         return [

@@ -71,7 +71,8 @@ class NodeHandover:
     """The work for one node. Its steps never overlap, and each begins with the latest state."""
 
     def __init__(self, services: Services, node: str) -> None:
-        self._services, self._node = services, node
+        self._services = services
+        self._node = node
         self._hosts = services.get(Hosts)
         self._check_at = 0.0
         self._retry_at: dict[tuple[str, str], float] = {}
@@ -158,7 +159,8 @@ class NodeHandover:
             results = [
                 Result(outcome="wait", reason=error.message, retry_seconds=_RETRY_SECONDS)
             ] * len(orders)
-        changes, replies = [], iter(results)
+        changes = []
+        replies = iter(results)
         async for adoption, wait in paced(zip(adoptions, held, strict=True)):
             result = wait or next(replies)
             changes.append(self._steps(adoption).after(result))
@@ -205,7 +207,8 @@ class NodeHandover:
         elif is_adopted and job is None and is_unmarked:
             adoption = as_released(adoption)
         elif conflict and host.was_released_locally(adoption):
-            now, by = self._services.state_client.now(), f"node:{self._node}"
+            now = self._services.state_client.now()
+            by = f"node:{self._node}"
             adoption = replace(as_released(adoption), requested_at=now, requested_by=by)
             return AdoptionChange(adoption=adoption, paused=True)
         elif is_adopted and job is not None and not conflict:
@@ -242,12 +245,14 @@ class Handovers:
     async def run(self) -> None:
         services = self._services
         nodes: dict[str, NodeHandover] = {}
-        digest, by_node = 0, adoptions_by_node(services.replica.state)
+        digest = 0
+        by_node = adoptions_by_node(services.replica.state)
         async with asyncio.TaskGroup() as group:
             while True:
                 state = services.replica.state
                 if digest != ADOPTIONS.of(state).digest:
-                    digest, by_node = ADOPTIONS.of(state).digest, adoptions_by_node(state)
+                    digest = ADOPTIONS.of(state).digest
+                    by_node = adoptions_by_node(state)
                 nearby = services.get(Hosts).nearby() & by_node.keys() & state.nodes.keys()
                 busy = {name for name, it in nodes.items() if it.task and not it.task.done()}
                 nodes = {
@@ -283,7 +288,8 @@ class AbandonedEntries:
 
     async def step(self) -> None:
         services = self._services
-        state, now = services.replica.state, services.state_client.now()
+        state = services.replica.state
+        now = services.state_client.now()
         if not services.state_client.leader():
             return
         new = {
@@ -303,7 +309,8 @@ class AbandonedEntries:
         if not isinstance(reply, Inventory):
             return reply.status == "too_old"
         await services.replica.barrier()
-        at, by = services.state_client.now(), f"node:{services.name}"
+        at = services.state_client.now()
+        by = f"node:{services.name}"
         found = abandoned_entries(services.replica.state, node, HostEntries(reply), at=at, by=by)
         await _commit(services, islice(found, _ABANDONED_MAX))
         return True
@@ -329,8 +336,10 @@ class UnfinishedAdoptions(LeaderTask):
         await _commit(self._services, changes)
 
     def _change(self, adoption: Adoption) -> AdoptionChange | None:
-        state, now = self._replica.state, self._services.state_client.now()
-        node, age = state.nodes.get(adoption.node), now - adoption.requested_at
+        state = self._replica.state
+        now = self._services.state_client.now()
+        node = state.nodes.get(adoption.node)
+        age = now - adoption.requested_at
         if node is None and adoption.phase == "draining":
             return Steps(state, adoption, now).end_draining()
         if node is None and adoption.is_moving:

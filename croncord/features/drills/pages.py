@@ -96,7 +96,8 @@ class DrillPage:
     async def freeze(self, request: web.Request) -> web.Response:
         """Freeze the selected node and redirect to the report."""
         post = await form_of(request)
-        node, seconds = str(post.get("node", "")), str(post.get("seconds", ""))
+        node = str(post.get("node", ""))
+        seconds = str(post.get("seconds", ""))
         if not seconds.isdecimal() or len(seconds) > 4:
             raise Invalid([FieldError("seconds", f"{seconds[:64]!r} is not a number")])
         report = await self._report(request)

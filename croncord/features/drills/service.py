@@ -29,7 +29,8 @@ class DrillService:
         Raises NotFound, Unreachable, and Conflict if the node is down or quorum would be lost.
         """
         caller.require("admin")
-        name, order = given.name, FreezeOrder(seconds=given.body.seconds, by=caller.name)
+        name = given.name
+        order = FreezeOrder(seconds=given.body.seconds, by=caller.name)
         state = await self._state_client.read()
         node = state.nodes.get(name)
         if node is None:

@@ -79,7 +79,8 @@ class PingService:
         caller = self._webhooks.caller_of(job_id, address, remote)
         data, dropped_bytes = await read_body()
         data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         job = state.jobs.get(job_id)
         ping = RecordPing(
             at=now,

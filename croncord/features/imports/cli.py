@@ -139,5 +139,6 @@ async def _check(client: Transport, args: argparse.Namespace, items: Sequence[Im
     except CronCordError as error:
         note(f"note: the jobs were not checked against the cluster: {error.message}")
     for item, draft in zip(items, drafts, strict=True):
-        item.refusal, item.remarks = draft.refusal, draft.remarks
+        item.refusal = draft.refusal
+        item.remarks = draft.remarks
         item.cannot_run = draft.cannot_run

@@ -29,7 +29,9 @@ class ImportPlan:
     """Records in each item why it is not imported, both when planning and when applying."""
 
     def __init__(self, client: Transport, items: Sequence[ImportedJob], changes: ChangeSet) -> None:
-        self._client, self._items, self._changes = client, items, changes
+        self._client = client
+        self._items = items
+        self._changes = changes
         self._planned: list[PlannedChange] = []
         self._is_atomic = True
 

@@ -93,7 +93,8 @@ class ImportedJob:
         return self.spec is not None and "paused" in self.spec.origin.imported
 
     def record_change(self, change: JobChange) -> None:
-        self.change, self.version = change.kind, change.version
+        self.change = change.kind
+        self.version = change.version
         self.differences = change.differences
 
     def drop_container_note(self) -> None:
@@ -161,7 +162,8 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
         if job is None:
             item.change = "create"
         elif (job.get("origin") or {}).get("crontab") or not is_imported(job):
-            item.refusal, item.spec = name_conflict(job), None
+            item.refusal = name_conflict(job)
+            item.spec = None
         else:
             _update(item, item.spec, job)
 
@@ -179,7 +181,9 @@ def _update(item: ImportedJob, wanted: JobSpec, job: dict[str, Any]) -> None:
     else:
         item.change, item.spec, item.version = merged(wanted, item.fields_to_update(job), job)
     if item.spec and (refusal := import_refusal(now, item.spec, wanted)):
-        item.refusal, item.spec, item.change = refusal, None, None
+        item.refusal = refusal
+        item.spec = None
+        item.change = None
 
 
 def _update_container_job(
@@ -191,6 +195,7 @@ def _update_container_job(
     listed = replace(wanted, script=script_sha256(wanted.script))
     item.kept = [it for it in own if it in names and getattr(listed, it) != getattr(now, it)]
     spec = replace(now, **{it: getattr(wanted, it) for it in names if it not in own})
-    item.change, item.version = "unchanged" if spec == now else "update", job["version"]
+    item.change = "unchanged" if spec == now else "update"
+    item.version = job["version"]
     item.spec = spec if "script" in item.kept else replace(spec, script=wanted.script)
     item.drop_container_note()

@@ -28,7 +28,8 @@ class NodePlan:
     """One caller's changes. `refused` has the reason for each one that is left out."""
 
     def __init__(self, services: Services, caller: Caller, changes: ChangeSet) -> None:
-        self._services, self._caller = services, caller
+        self._services = services
+        self._caller = caller
         self._changes = changes
         self.refused: dict[str, str] = {}
         self.notes: list[str] = []

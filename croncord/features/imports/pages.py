@@ -58,7 +58,8 @@ class ImportPage:
 
     async def submit(self, request: web.Request) -> web.Response:
         """Preview the import, create the selected jobs, or return to the form."""
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         caller.require_some_job("edit")
         typed: dict[str, Any] = {name: str(post.get(name, "")) for name in _TEXTS}
         typed["paused"] = bool(post.get("paused"))

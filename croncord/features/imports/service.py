@@ -221,7 +221,8 @@ class ImportService:
     ) -> None:
         if (spec := item.spec) is None:
             return
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         where = placement(state, reports, without_hidden_secrets(state, caller, spec, None))
         item.where = ", ".join(spec.target.nodes) or where.text
         found = list(JobWarnings(state, caller, now, reports).about_nodes(spec, None))
@@ -348,7 +349,8 @@ def _keep_paused(item: ImportedJob, warnings: Sequence[str]) -> None:
     item.remarks = [*item.remarks, *warnings]
     item.spec = item.spec and replace(item.spec, paused=True)
     if [it.field for it in item.differences] == ["paused"]:
-        item.change, item.done = "unchanged", False
+        item.change = "unchanged"
+        item.done = False
     item.differences = tuple(it for it in item.differences if it.field != "paused")
 
 

@@ -41,7 +41,8 @@ class WallTimes:
     def _has(self, day: date) -> bool:
         if day.month not in self.months or (self.years is not None and day.year not in self.years):
             return False
-        by_date, by_weekday = day.day in self.days, day.isoweekday() % 7 in self.weekdays
+        by_date = day.day in self.days
+        by_weekday = day.isoweekday() % 7 in self.weekdays
         return (by_date or by_weekday) if self.either_day else (by_date and by_weekday)
 
     def _runs_of(self, day: date) -> Iterator[datetime]:

@@ -64,7 +64,8 @@ class _Bridge:
 
     def _dispatch(self, values: list[Any], *, is_batched: bool) -> None:
         """Start to answer the messages of one line. Their responses are written together."""
-        errors, requests = [], []
+        errors = []
+        requests = []
         for value in values:
             try:
                 message = protocol.read_message(value, is_batched=is_batched)
@@ -155,7 +156,9 @@ async def _input_lines() -> AsyncIterator[bytes]:
 
 async def _read_input() -> bytes:
     """Read without a thread, which would outlive Ctrl-C, and without making a terminal non-blocking."""
-    loop, descriptor, readable = asyncio.get_running_loop(), sys.stdin.fileno(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    descriptor = sys.stdin.fileno()
+    readable = asyncio.Event()
     try:
         loop.add_reader(descriptor, readable.set)
     except PermissionError:  # epoll refuses regular files, which are always readable

@@ -44,7 +44,8 @@ async def read_page(output: Output, offset: int | None, limit: int) -> Json:
 
 async def _read(output: Output, offset: int, size: int) -> tuple[bytes, int]:
     """Return more than `size` bytes from `offset` if there are that many, and their offset."""
-    data, end = b"", 0
+    data = b""
+    end = 0
     async with aclosing(output.chunks()) as chunks:
         async for chunk in chunks:
             data += chunk.data[max(0, offset - end) :]
@@ -57,7 +58,8 @@ async def _read(output: Output, offset: int, size: int) -> tuple[bytes, int]:
 
 async def _read_end(output: Output, size: int) -> tuple[bytes, int]:
     """Return the last `size` bytes and their offset."""
-    data, end = b"", 0
+    data = b""
+    end = 0
     # The size of a complete log is known, so only its end is read. A line has at least one byte.
     position = await output.tail_offset(size) if output.is_sized else 0
     async with aclosing(output.chunks(position)) as chunks:

@@ -143,7 +143,8 @@ async def _result(request: web.Request, message: Message) -> Json:
 
 
 async def _call_tool(request: web.Request, params: Json) -> Json:
-    name, arguments = params.get("name"), params.get("arguments")
+    name = params.get("name")
+    arguments = params.get("arguments")
     if not isinstance(name, str) or not isinstance(arguments, dict | None):
         raise RpcError(protocol.INVALID_PARAMS, "name must be a string, and arguments an object")
     if (tool := TOOLS.get(name)) is None:

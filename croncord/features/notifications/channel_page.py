@@ -77,9 +77,11 @@ class ChannelPage:
         return await self._frame.page(request, "channel.html", context, status=form.status)
 
     async def save(self, request: web.Request) -> web.Response:
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         caller.require("admin")
-        name, section = text_of(post, "name"), "new" if "is_new" in post else "edit"
+        name = text_of(post, "name")
+        section = "new" if "is_new" in post else "edit"
         stored = await self._channel(caller, name)
         if section == "new" and stored:
             taken = Conflict(

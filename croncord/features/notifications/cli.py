@@ -252,7 +252,8 @@ async def test_channel(client: Transport, args: argparse.Namespace) -> None:
 
 
 def _print_test_result(delivery: ops.NotificationView) -> None:
-    name, attempts = fmt.cell(delivery.channel), delivery.attempts
+    name = fmt.cell(delivery.channel)
+    attempts = delivery.attempts
     if delivery.awaits_confirmation:
         echo(
             f"Sent the test notification to {name}, but the SMTP server has not confirmed it yet. "

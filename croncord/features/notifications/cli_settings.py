@@ -266,7 +266,8 @@ def _report(report: ReportPlan) -> str:
 
 
 def _rows(settings: ops.NotifySettingsView) -> list[tuple[str, str]]:
-    smtp, heartbeat = settings.smtp, settings.heartbeat
+    smtp = settings.smtp
+    heartbeat = settings.heartbeat
     mail = "none"
     if smtp.host:
         user = f", as {smtp.username}" if smtp.username else ""

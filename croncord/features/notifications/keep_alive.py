@@ -22,7 +22,8 @@ class KeepAlive(LeaderTask):
         return not teams_channels(self._replica.state)
 
     async def step(self, status: ReplicaStatus) -> None:
-        state, now = self._replica.state, to_milliseconds(self._clock.now())
+        state = self._replica.state
+        now = to_milliseconds(self._clock.now())
         if needs_check(state, now):
             await self._replica.propose(KeepChannelsAlive(at=now, by=self._by, term=status.term))
 

@@ -200,7 +200,8 @@ class Notifier:
 
     async def _raise_alarms(self) -> None:
         self._next_check_at = self._clock.monotonic() + ALARM_SECONDS
-        state, now = self._replica.state, self._clock.now()
+        state = self._replica.state
+        now = self._clock.now()
         command = alarms(
             state,
             now,

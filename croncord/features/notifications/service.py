@@ -151,12 +151,16 @@ class NotificationService:
         if errors:
             raise Invalid(errors)
         if is_kept and old is not None:
-            sealed, key_id, shown = old.sealed, old.key_id, old.shown
+            sealed = old.sealed
+            key_id = old.key_id
+            shown = old.shown
         elif has_secret:
             sealed, key_id = self._seal_channel(name, _secret_of(body), old)
             shown = redacted_url(url)
         else:
-            sealed, key_id, shown = b"", "", body.command or ", ".join(body.to)
+            sealed = b""
+            key_id = ""
+            shown = body.command or ", ".join(body.to)
 
         def command(at: datetime) -> PutChannel:
             channel = Channel(
@@ -321,7 +325,8 @@ class NotificationService:
 
     def _seal_channel(self, name: str, secret: str, old: Channel | None) -> tuple[bytes, str]:
         """Keep an equal secret as it is stored. A new destination gets the open problems again."""
-        label, vault = f"{CHANNEL_SEAL}{name}", self._vault
+        label = f"{CHANNEL_SEAL}{name}"
+        vault = self._vault
         if old is not None and vault is not None and old.key_id == vault.key_id:
             with suppress(StoreError):  # it is replaced
                 if vault.open(label, old.sealed) == secret:
@@ -336,7 +341,8 @@ class NotificationService:
     async def _views(self, caller: Caller, *channels: Channel) -> list[ops.ChannelView]:
         if not channels:
             return []
-        state, vault = self._state_client.state, self._vault
+        state = self._state_client.state
+        vault = self._vault
         jobs = await job_names_by(state, caller, lambda spec: spec.notify.channels)
         now = self._state_client.now()
         failing = {it.name: found for it in channels if (found := _fault(state, it.name, now))}

@@ -84,12 +84,15 @@ def _missing_secret_errors(body: SmtpBody, old: Smtp) -> Iterator[FieldError]:
 
 def updated_smtp(body: SmtpBody, old: Smtp, seal: Callable[[str, str], tuple[bytes, str]]) -> Smtp:
     """Return the settings to store for a valid request. `seal` returns a ciphertext and its key ID."""
-    oauth, secret = _oauth_of(body), _new_secret(body)
-    sealed, key_id = b"", ""
+    oauth = _oauth_of(body)
+    secret = _new_secret(body)
+    sealed = b""
+    key_id = ""
     if body.username and secret is not None:
         sealed, key_id = seal(SMTP_SEAL, secret)
     elif body.username and oauth == old.oauth:
-        sealed, key_id = old.sealed, old.key_id
+        sealed = old.sealed
+        key_id = old.key_id
     return Smtp(
         host=body.host,
         port=_port(body, old),

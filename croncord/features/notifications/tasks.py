@@ -28,8 +28,11 @@ from croncord.state.state import ClusterState
 
 
 def tasks(services: Services, settings: Settings) -> Tasks:
-    name, replica, clock = services.name, services.replica, services.clock
-    vault, run_history = services.vault, services.run_history
+    name = services.name
+    replica = services.replica
+    clock = services.clock
+    vault = services.vault
+    run_history = services.run_history
     assert vault is not None, "every member has a vault"
     sinks = Senders(
         node=name,

@@ -150,7 +150,8 @@ def _longer(week: Week, before: Mapping[str, Total]) -> Iterator[str]:
     grown = []
     for job_id in week.keys() & before.keys():
         name, total, _ = week[job_id]
-        now, then = total.mean_ms / 1000, before[job_id].mean_ms / 1000
+        now = total.mean_ms / 1000
+        then = before[job_id].mean_ms / 1000
         if then and now >= then * _LONGER and now - then >= _LONGER_SECONDS:
             grown.append((then - now, f"{name}: {span(round(now))}, was {span(round(then))}"))
     return (line for _, line in sorted(grown))
@@ -193,7 +194,8 @@ class WeeklyReport(LeaderTask):
         if not rule.report.channels or rule.reported_at is None:
             return
         due = last_due(rule.report, self._clock.now())
-        totals, state = self._run_history.totals, self._replica.state
+        totals = self._run_history.totals
+        state = self._replica.state
         if due <= rule.reported_at or totals.is_counting:
             return
         week = await tallies_of(state, self._run_history, due)

@@ -87,7 +87,8 @@ class SavedViewPages:
 
     async def forget(self, request: web.Request) -> web.Response:
         fields = await _texts(request)
-        listing, name = _listing(fields), fields.get("name", "")
+        listing = _listing(fields)
+        name = fields.get("name", "")
         await self._service.delete(auth.caller(request), ops.ViewRef(listing=listing, view=name))
         return see_other(address("/views", {}, listing=listing), f"View {name} deleted.")
 

@@ -60,8 +60,10 @@ class LogSearch:
 
     async def show(self, request: web.Request) -> web.StreamResponse:
         """Show the form, and stream the results below it."""
-        caller, query = auth.caller(request), request.query
-        zone, period = self._frame.choices(request).zone, TimeRange()
+        caller = auth.caller(request)
+        query = request.query
+        zone = self._frame.choices(request).zone
+        period = TimeRange()
         try:
             period = time_range(query, zone, self._frame.services.clock.now())
             if not query.get("q"):
@@ -88,7 +90,8 @@ class LogSearch:
     ) -> web.Response:
         query = request.query
         nodes = await self._frame.services.cluster.nodes(stale=True)
-        runs, job = self._frame.services.runs, query.get("job", "").strip()
+        runs = self._frame.services.runs
+        job = query.get("job", "").strip()
         context = {
             "period": period,
             "tag_bar": await tag_bar(self._frame, request),
@@ -106,7 +109,8 @@ class LogSearch:
         return await self._frame.page(request, "logs.html", context, status=status)
 
     def _search(self, request: web.Request, period: TimeRange) -> AsyncGenerator[Result, None]:
-        caller, query = auth.caller(request), request.query
+        caller = auth.caller(request)
+        query = request.query
         wanted = SearchQuery(
             q=query.get("q", ""),
             regex=bool(query.get("regex")),

@@ -249,10 +249,12 @@ class _Search:
             for (name, keys), answer in zip(groups.items(), answers, strict=True):
                 if answer is None:
                     self._unreachable.add(name)
-                    absent, remaining = keys, []
+                    absent = keys
+                    remaining = []
                 else:
                     hits += answer.hits
-                    absent, remaining = [*answer.absent], self._count(answer, keys)
+                    absent = [*answer.absent]
+                    remaining = self._count(answer, keys)
                 for key in absent:
                     found[key].holders.remove(name)
                 pending += [found[key] for key in (*absent, *remaining)]
@@ -301,7 +303,8 @@ def _attempt_logs(
 
 
 def _request(query: SearchQuery) -> LogSearchRequest:
-    pattern, lowercase = query.q, ""
+    pattern = query.q
+    lowercase = ""
     if query.ignore_case:
         pattern = "(?i)" + (query.q if query.regex else "".join(map(_any_case, query.q)))
         lowercase = query.q.lower() if query.q.isascii() and not query.regex else ""

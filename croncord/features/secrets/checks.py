@@ -128,7 +128,9 @@ class SecretChecks:
         Raises CronCordError if there is no result.
         """
         services = self._services
-        vault, stores, workers = services.vault, services.secret_stores, services.workers
+        vault = services.vault
+        stores = services.secret_stores
+        workers = services.workers
         if vault is None or stores is None or workers is None:
             raise NotReady(f"{services.name} cannot read secrets")
         if self._requested(request) is None:
@@ -189,7 +191,8 @@ async def _job_targets(state: ClusterState, secret: Secret) -> _Targets:
     async for job in paced(list(state.jobs.values())):
         if secret.name not in job.spec.secrets or not secret.is_for(tags := job.trusted_tags):
             continue
-        target, needs = job.spec.target, required_capabilities(job.spec, state.secrets) - store
+        target = job.spec.target
+        needs = required_capabilities(job.spec, state.secrets) - store
         placement = msgspec.json.encode(target), tuple(tags), needs
         if placement not in has_store:
             nodes = [

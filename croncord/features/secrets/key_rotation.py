@@ -71,7 +71,8 @@ class WorkerKeyRotation(LeaderTask):
         await _reseal_values(self._state_client, self._vault, by, self._outdated())
 
     def _outdated(self) -> list[SealedValue]:
-        vault, workers = self._vault, self._replica.state.workers
+        vault = self._vault
+        workers = self._replica.state.workers
         if workers.digest == self._current_digest:
             return []
         found = [
@@ -88,7 +89,8 @@ async def _reseal_values(
     state_client: StateClient, vault: Vault, by: str, values: list[SealedValue]
 ) -> tuple[int, list[str]]:
     """Return how many values were re-encrypted, and the names of those that cannot be decrypted."""
-    changes, unreadable = [], []
+    changes = []
+    unreadable = []
     async for name, sealed, key_id in paced(values):
         if key_id == vault.key_id:
             continue

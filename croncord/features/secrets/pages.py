@@ -53,7 +53,8 @@ class SecretPages:
         return await self._frame.page(request, "secret_form.html", context, status=form.status)
 
     async def put(self, caller: Caller, post: Form) -> web.Response:
-        value, reference = str(post.get("value", "")).replace("\r\n", "\n"), text_of(post, "from")
+        value = str(post.get("value", "")).replace("\r\n", "\n")
+        reference = text_of(post, "from")
         body = {
             "value": None if reference and not value else value,
             "from": reference or None,
@@ -76,7 +77,8 @@ class SecretPages:
         return await self._frame.page(request, "secret_check.html", {"report": report})
 
     async def delete(self, caller: Caller, post: Form) -> web.Response:
-        name, force = str(post["name"]), bool(post.get("force"))
+        name = str(post["name"])
+        force = bool(post.get("force"))
         await self._secrets.delete(caller, SecretDeletion(secret=name, force=force))
         return see_other(HERE, f"Secret {name} deleted.")
 

@@ -54,16 +54,19 @@ class SecretService:
         caller.require("admin")
         if self._vault is None:
             raise NotReady("this node has no encryption key, so it cannot store secrets")
-        name, body = request.secret, read_fields(ops.SecretBody, request.body)
+        name = request.secret
+        body = read_fields(ops.SecretBody, request.body)
         errors = _name_errors(name) + _source_errors(body)
         if body.all_jobs and body.tags:
             errors.append(FieldError("all_jobs", "cannot be combined with `tags`"))
         if errors:
             raise Invalid(errors)
         await self._state_client.read()
-        sealed, key_id = b"", ""
+        sealed = b""
+        key_id = ""
         if body.value is not None:
-            sealed, key_id = self._vault.seal(name, body.value), self._vault.key_id
+            sealed = self._vault.seal(name, body.value)
+            key_id = self._vault.key_id
 
         def command(at: datetime) -> PutSecret:
             old = self._state_client.state.secrets.get(name)

@@ -96,7 +96,8 @@ class GitCache:
     async def _open(
         self, directory: Path, remote: Remote, commit: str, cleanup: ExitStack
     ) -> CommitFiles:
-        limits, transport = self._limits, GitTransport(remote, cleanup)
+        limits = self._limits
+        transport = GitTransport(remote, cleanup)
         try:
             async with asyncio.timeout(limits.seconds):
                 environment = transport.environment() | {"GIT_DIR": str(directory)}

@@ -33,7 +33,8 @@ class ProgramCheck:
         if not stamps or self._replica.status().role == "observer":
             return
         if stamps != self._stamps:
-            self._stamps, self._needed = stamps, set(_needed(state))
+            self._stamps = stamps
+            self._needed = set(_needed(state))
         for name, advice in _ADVICE.items():
             if name in self._needed and not _is_installed(name):
                 message = (

@@ -130,7 +130,8 @@ def _parse(url: str) -> Address | None:
     if match is None:
         return None
     parts = match.groupdict()
-    scheme, user = parts.get("scheme", "ssh"), parts["user"] or ""
+    scheme = parts.get("scheme", "ssh")
+    user = parts["user"] or ""
     port = int(parts.get("port") or (443 if scheme == "https" else 22))
     if scheme == "ssh" and "%" in user:
         return None

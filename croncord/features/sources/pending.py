@@ -82,7 +82,8 @@ def _without_script_warnings(plan: Plan) -> Plan:
 
 
 def _shortened(plan: Plan) -> Plan:
-    errors, items = _fitting(plan.errors, _ERRORS_BYTES_MAX), _fitting(plan.items, _ITEMS_BYTES_MAX)
+    errors = _fitting(plan.errors, _ERRORS_BYTES_MAX)
+    items = _fitting(plan.items, _ITEMS_BYTES_MAX)
     if (len(errors), len(items)) == (len(plan.errors), len(plan.items)):
         return plan
     ordered = sorted(plan.items, key=lambda it: _ORDER.index(it.change))

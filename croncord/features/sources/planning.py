@@ -120,7 +120,8 @@ def rejected_plan(source: Source, error: CronCordError) -> SourcePlan:
 
 
 async def _read(source: Source, files: CommitFiles, known: dict[str, FileSummary]) -> CommitJobs:
-    path, exclude = source.spec.path, source.spec.exclude
+    path = source.spec.path
+    exclude = source.spec.exclude
     request = ReadRequest(
         files.commit,
         files.entries,

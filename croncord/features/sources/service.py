@@ -53,7 +53,8 @@ class SourceService:
     @implements(ops.PUT_SOURCE)
     async def put(self, caller: Caller, request: ops.SourceDefinition) -> ops.SourceView:
         caller.require("admin")
-        name, body = request.source, request.body
+        name = request.source
+        body = request.body
         if not _NAME.fullmatch(name):
             message = (
                 "must have 1 to 64 letters, digits, dots, hyphens or underscores, and start with "
@@ -139,7 +140,8 @@ class SourceService:
 
 def _summary(status: SourceStatus, caller: Caller) -> ops.SourceSummary:
     source = status.source
-    applied, pending = source.applied, source.current_pending
+    applied = source.applied
+    pending = source.current_pending
     return ops.SourceSummary.of(
         source.spec,
         name=source.name,

@@ -113,17 +113,18 @@ class SourceSync:
             await self.results.record_failure(source, error)
 
     async def _poll(self, source: Source) -> None:
-        options, inputs = SyncOptions(manual=source.spec.manual), self._memory.inputs()
+        options = SyncOptions(manual=source.spec.manual)
+        inputs = self._memory.inputs()
         kept_files(self._services.cache, source.id)  # unused, they would be gone by the next commit
         async with self._fetch(source) as files:
             pin = source.applied if await self._stays_pinned(source, files) else None
-            commit, instead_of, skipped_content = files.commit.id, "", ""
+            commit = files.commit.id
+            instead_of = ""
+            skipped_content = ""
             if pin:
-                commit, instead_of, skipped_content = (
-                    pin.commit,
-                    pin.instead_of,
-                    pin.skipped_content,
-                )
+                commit = pin.commit
+                instead_of = pin.instead_of
+                skipped_content = pin.skipped_content
             if is_stored(source, commit, instead_of):
                 return
             if self._memory.shows_current_plan(source, commit):
@@ -166,7 +167,8 @@ class SourceSync:
 
     async def _follow_same_files(self, source: Source, files: CommitFiles) -> bool:
         """Move the status to a new head that needs no reading or planning, if it is one."""
-        head, known = files.commit, await self._memory.same_files(source, files)
+        head = files.commit
+        known = await self._memory.same_files(source, files)
         if known is None:
             return False
         if source.is_at(known.id):
@@ -317,7 +319,8 @@ def _branch_moved(head: str) -> Conflict:
 def _refusal(source: Source, choice: _Choice) -> Conflict | Invalid:
     if not choice.is_expected:
         return _branch_moved(choice.head)
-    commit, result = choice.planned.commit.id, choice.planned.result
+    commit = choice.planned.commit.id
+    result = choice.planned.result
     errors = result.plan.errors[:_ERRORS_SHOWN]
     if not errors:
         return Conflict(

@@ -66,11 +66,13 @@ async def current_warnings(
     """Return the stored warnings about changes, and those about definitions that still hold."""
     if source.applied is None:
         return []
-    stored, caller = source.applied.warnings, source_caller(source)
+    stored = source.applied.warnings
+    caller = source_caller(source)
     jobs = [it for it in map(client.state.jobs.get, stored.job_ids) if it and sees(caller, it)]
     scripts = ScriptWarnings(checker, caller.name)
     await scripts.prepare(it.spec for it in jobs)
-    checks, found = _checks(client, source, scripts), list(stored.changes)
+    checks = _checks(client, source, scripts)
+    found = list(stored.changes)
     async for job in paced(jobs):
         found += [SyncWarning(job=job.name, text=it) for it in await checks.of(job.spec, job)]
     if stored.omitted:
@@ -83,8 +85,10 @@ async def _split(
     client: StateClient, source: Source, planned: SourcePlan
 ) -> tuple[list[SyncWarning], list[str]]:
     """Return the warnings about changes, and the IDs of the jobs whose definitions have warnings."""
-    checks, recorded = _checks(client, source), {it.job_id for it in planned.records}
-    changes, job_ids = [], []
+    checks = _checks(client, source)
+    recorded = {it.job_id for it in planned.records}
+    changes = []
+    job_ids = []
     async for step, item in paced(zip(planned.steps, planned.plan.items, strict=True)):
         lasting = [it for it in item.warnings if it not in step.warnings]
         if lasting and step.change == "update" and step.old and step.spec:
@@ -109,14 +113,16 @@ def _discarded_overrides(state: ClusterState, planned: SourcePlan, commit: str) 
     by_id = {it.job_id: it for it in planned.changes}
     saved = {it.name for it in planned.changes if it.spec}
     for change in planned.records:
-        record, job = MANAGED_JOBS.of(state).get(change.job_id), state.jobs.get(change.job_id)
+        record = MANAGED_JOBS.of(state).get(change.job_id)
+        job = state.jobs.get(change.job_id)
         if record is None or record.override is None or record.definition is None:
             continue
         if job is None:  # the override was a deletion
             name = record.definition.name
             is_discarded = change.job_id in by_id or name in saved
         else:
-            name, step = job.name, by_id.get(job.id)
+            name = job.name
+            step = by_id.get(job.id)
             is_discarded = step is not None and _undoes(step.spec, job.spec, record.definition)
         if is_discarded:
             yield (

@@ -51,20 +51,20 @@ class SourcePoller(LeaderTask):
         """False once a later cleanup has also deleted the caches that were still in use."""
 
     async def run(self) -> None:
-        self._tasks, self._polls = asyncio.TaskGroup(), {}
+        self._tasks = asyncio.TaskGroup()
+        self._polls = {}
         async with self._tasks:
             await super().run()
 
     async def run_once(self) -> None:
         """On every member, also delete the caches of deleted sources; one in use is deleted later."""
         await super().run_once()
-        ids, now = (
-            {it.id for it in SOURCES.of(self._replica.state).values()},
-            self._clock.monotonic(),
-        )
+        ids = {it.id for it in SOURCES.of(self._replica.state).values()}
+        now = self._clock.monotonic()
         if ids != self._cached_ids or now >= self._cleanup_at:
             self._may_have_caches = bool(ids or self._cached_ids)
-            self._cached_ids, self._cleanup_at = ids, now + _CLEANUP_SECONDS
+            self._cached_ids = ids
+            self._cleanup_at = now + _CLEANUP_SECONDS
             await self._sync.keep_only(ids)
 
     def is_idle(self) -> bool:

@@ -129,7 +129,8 @@ class OidcProvider:
             "redirect_uri": auth_request.return_to,
             "code_verifier": auth_request.verifier,
         }
-        client_id, headers = self._settings.oidc_client_id, {}
+        client_id = self._settings.oidc_client_id
+        headers = {}
         auth_methods = metadata.token_endpoint_auth_methods_supported
         if not self._secret:
             form["client_id"] = client_id

@@ -66,7 +66,8 @@ def linked_runs(rows: Sequence[TimelineRow]) -> set[str]:
 
 
 def track(window: Window, row: TimelineRow, linked: set[str]) -> Track:
-    bars, worst = [], None
+    bars = []
+    worst = None
     for state in reversed(WORST_FIRST):
         runs = [run for run in row.runs if run.state == state]
         if others := [run for run in runs if run.id not in linked]:

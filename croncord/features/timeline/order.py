@@ -48,7 +48,9 @@ async def page_of(
     paging = partial(page, descending=False, limit=query.limit, cursor=position)
     if query.sort == "name":
         return paging([(job.name.casefold(), job.id, job) async for job in paced(jobs)])
-    entries, others, running = [], [], results.running_jobs()
+    entries = []
+    others = []
+    running = results.running_jobs()
     for index, job in enumerate(jobs):
         if not index % _JOBS_AT_ONCE:
             await checkpoint()

@@ -71,12 +71,15 @@ class SchedulePage:
         try:
             context |= await self._timeline(request, filters)
         except Invalid as error:
-            context["problem"], status = error.message, error.status
+            context["problem"] = error.message
+            status = error.status
         return await self._frame.page(request, "schedule.html", context, status=status)
 
     async def _timeline(self, request: web.Request, filters: MultiDict[str]) -> dict[str, Any]:
-        query, services = request.query, self._frame.services
-        zone, now = self._frame.choices(request).zone, services.clock.now()
+        query = request.query
+        services = self._frame.services
+        zone = self._frame.choices(request).zone
+        now = services.clock.now()
         span = _SPANS.get(query.get("span") or "day")
         if span is None:
             raise Invalid([FieldError("span", f"must be one of {', '.join(_SPANS)}")])
@@ -98,7 +101,8 @@ class SchedulePage:
             cursor=query.get("cursor", ""),
         )
         page = await services.get(JobTimelineService).rows(auth.caller(request), wanted)
-        pinned, axis = MultiDict(query), chart.axis(window, zone, span.hours_per_label)
+        pinned = MultiDict(query)
+        axis = chart.axis(window, zone, span.hours_per_label)
         pinned["since"] = _url_time(start)
         scale = {
             "since": _url_time(start),
@@ -124,7 +128,8 @@ class SchedulePage:
         scale: dict[str, Any],
     ) -> list[Markup]:
         """Render the table rows, each only if its drawing has changed."""
-        kept, linked = self._frame.kept(request), chart.linked_runs(rows)
+        kept = self._frame.kept(request)
+        linked = chart.linked_runs(rows)
 
         async def inputs(row: TimelineRow) -> Inputs:
             return {**scale, "it": chart.track(window, row, linked)}

@@ -33,7 +33,8 @@ class Plan:
         self._first: dict[Hashable, datetime | None] = {}
         self._first_by_job: dict[str, tuple[Job, datetime | None]] = {}
         if window.start >= now:  # `next_due` is no help there, and each refresh asks for the same
-            key, size = ("timeline first runs", window), _FIRST_BYTES * len(state.jobs)
+            key = ("timeline first runs", window)
+            size = _FIRST_BYTES * len(state.jobs)
             self._first_by_job = cache.get(key, timetables_stamp(state), dict, size)
         self._ticks_from: dict[tuple[Hashable, datetime], list[datetime]] = {}
         self._bands: dict[tuple[Hashable, datetime], list[Interval]] = {}
@@ -82,7 +83,8 @@ class Plan:
     async def _intervals(
         self, job: Job, times: Hashable, first: datetime, duration: timedelta
     ) -> list[Interval]:
-        shared, blocked = (times, first), await self.blocked(job)
+        shared = (times, first)
+        blocked = await self.blocked(job)
         if shared not in self._ticks_from:
             ticks = islice(self._ticks(job, first, blocked), RUNS_MAX + 1)
             self._ticks_from[shared] = [it async for it in paced(ticks)]
@@ -106,7 +108,8 @@ class Plan:
 
     async def blocked(self, job: Job) -> list[Interval]:
         if job.spec.calendars not in self._blocked:
-            window, timetable = self._window, Timetable(job, self._state.calendars)
+            window = self._window
+            timetable = Timetable(job, self._state.calendars)
             edges = {
                 at async for it in paced(timetable.calendars) for at in _edges(it.spec, window)
             }
@@ -130,7 +133,9 @@ class Plan:
 
 def _next_due_from(job: Job, start: datetime) -> datetime | None:
     """Return the job's `next_due` if that is known to be its first scheduled time from `start` on."""
-    due, spec, moved = job.next_due, job.spec, job.moved
+    due = job.next_due
+    spec = job.spec
+    moved = job.moved
     if due is None or due < start or spec.start_at or spec.end_at:
         return None
     if job.updated_at >= start or (job.decided_until and job.decided_until >= start):

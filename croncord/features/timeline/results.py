@@ -56,7 +56,8 @@ class Results:
             claimed_at = run.claimed_at if run.state is RunState.RUNNING else None
             return claimed_at is not None and claimed_at <= self._now
 
-        state, is_present = self._state, self._window.start <= self._now < self._window.end
+        state = self._state
+        is_present = self._window.start <= self._now < self._window.end
         job_ids = state.jobs_with_runs() if is_present else ()
         return {it for it in job_ids if any(map(is_running, state.runs_with_node(it)))}
 
@@ -115,7 +116,8 @@ class Results:
 
     async def _last_runs(self, job_id: str) -> list[Run]:
         """Return `_carried_over` for a range after all runs of the job, wherever it starts."""
-        key, stamp = ("timeline last runs", job_id), self._history.revision(job_id)
+        key = ("timeline last runs", job_id)
+        stamp = self._history.revision(job_id)
         runs: list[Run] | None = self._cache.find(key, stamp)
         if runs is None:
             runs = [*await self._carried_over(job_id)]
@@ -140,7 +142,8 @@ class Results:
 
     def _bar(self, run: Run, status: str) -> TimelineRun:
         """Place a run at its start; a backfill or a start after the range at its scheduled time."""
-        start, duration = run.nominal_time, timedelta()
+        start = run.nominal_time
+        duration = timedelta()
         if started := run.started_at or run.claimed_at:
             end = self._now if run.state is RunState.RUNNING else run.finished_at
             if end and run.state is not RunState.LOST:  # its host may have been off for days
@@ -160,7 +163,8 @@ class Results:
         superseded = {run.rerun_of for run in manual}
         kinds = [replace(where, state=state) for state in {*RunState} - OPEN_STATES]
         for kind in (*kinds, replace(where, state=RunState.SUCCEEDED, reason=Reason.WARNING)):
-            rest, before = kind, ""
+            rest = kind
+            before = ""
             while found := await self._history.paced_page(rest, limit=1, before=before):
                 before = found[0].id
                 if before not in superseded:

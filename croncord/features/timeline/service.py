@@ -29,7 +29,9 @@ class JobTimelineService:
     async def rows(self, caller: Caller, query: ops.TimelineQuery) -> ops.TimelinePage:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
-        now, services, cache = self._state_client.now(), self._services, self._services.cache
+        now = self._state_client.now()
+        services = self._services
+        cache = self._services.cache
         ordered_at, position = split_cursor(query.cursor, now)
         start = instant_in(query.since or ordered_at, "UTC", field="since").replace(microsecond=0)
         window = Window(start, start + timedelta(hours=query.hours))
@@ -46,7 +48,8 @@ class JobTimelineService:
             Plan(state, cache, window, ordered_at),
             Results(services, window, ordered_at),
         )
-        plan, results = Plan(state, cache, window, now), Results(services, window, now)
+        plan = Plan(state, cache, window, now)
+        results = Results(services, window, now)
         return ops.TimelinePage(
             items=[await self._row(job, plan, results) async for job in paced(shown)],
             next_cursor=join_cursor(ordered_at, following),

@@ -54,12 +54,14 @@ class TotalsPages:
         return see_other(address(job_path(job.name, job.id), {}, tab="year", view="table"))
 
     async def day(self, request: web.Request) -> web.Response:
-        services, caller = self._frame.services, auth.caller(request)
+        services = self._frame.services
+        caller = auth.caller(request)
         job = await services.jobs.get(caller, request.match_info["job"])
         zone = zone_info(job.timezone)
         try:
             day = date.fromisoformat(request.match_info["date"])
-            since, until = start_of(day, zone), start_of(day + DAY, zone)
+            since = start_of(day, zone)
+            until = start_of(day + DAY, zone)
         except (ValueError, OverflowError):
             raise NotFound(f"{request.match_info['date']!r} is not a date") from None
         period = {"since": iso_utc(since), "until": iso_utc(until)}
@@ -104,7 +106,8 @@ async def _year(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
 
 
 async def _calendar(frame: Frame, request: web.Request, job: JobAnswer) -> Markup:
-    history, page = frame.services.run_history, job_path(job.name, job.id)
+    history = frame.services.run_history
+    page = job_path(job.name, job.id)
     today = frame.services.clock.now().astimezone(zone_info(job.timezone)).date()
 
     async def inputs() -> Inputs:

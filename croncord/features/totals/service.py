@@ -39,7 +39,8 @@ class TotalsService:
     @implements(ops.GET_TOTALS)
     async def get(self, caller: Caller, query: ops.TotalsQuery) -> ops.JobTotals:
         state = await self._state_client.read(stale=bool(query.stale))
-        job, now = find_job(state, caller, query.job), self._state_client.now()
+        job = find_job(state, caller, query.job)
+        now = self._state_client.now()
         zone = zone_info(query.timezone or job.spec.timezone)
         kept = kept_days(now.astimezone(zone).date())
         kept_since = start_of(kept[0], zone)

@@ -54,7 +54,8 @@ class ResultSearch(LeaderTask):
         if (revision := self._history.sync_revision()) is None:
             return
         if self._revision != (status.term, revision):
-            self._revision, self._searched = (status.term, revision), set()
+            self._revision = (status.term, revision)
+            self._searched = set()
         wanted = nsmallest(DATES_AT_ONCE, self._unsearched(), key=lambda it: it[2].has_history)
         if not wanted:
             return
@@ -64,7 +65,8 @@ class ResultSearch(LeaderTask):
             if (upstream := await self._search(job, day, known, redated)).result.gaps:
                 found.append(upstream)
         if changed := tuple(it for it in found if it.result != it.replaces):
-            at, by = self._clock.now(), f"node:{status.name}"
+            at = self._clock.now()
+            by = f"node:{status.name}"
             await self._replica.propose(
                 PutDateResults(at=at, by=by, term=status.term, found=changed)
             )

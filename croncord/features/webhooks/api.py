@@ -56,7 +56,8 @@ async def create(call: Call[ops.WebhookDefinition]) -> web.Response:
 
 @handles(ops.CALL_WEBHOOK)
 async def start(call: Call[ops.StartRequest]) -> web.Response:
-    webhooks, remote = call.services.get(WebhookService), auth.address_of(call.request)
+    webhooks = call.services.get(WebhookService)
+    remote = auth.address_of(call.request)
     webhook = await webhooks.webhook(call.input.job_id, call.input.key, remote)
     hook = webhook.address.repository
     if hook is None:
@@ -109,7 +110,9 @@ async def get_outcome(call: Call[ops.OutcomeQuery]) -> web.Response:
 async def _outcome(call: Call[Q], started: Started) -> web.Response:
     """Wait as the query asks, and respond with the result."""
     query = call.input
-    job_id, remote, site = query.job_id, auth.address_of(call.request), site_of(call.request)
+    job_id = query.job_id
+    remote = auth.address_of(call.request)
+    site = site_of(call.request)
     read = partial(
         call.services.get(WebhookService).outcome,
         job_id,

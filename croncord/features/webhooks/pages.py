@@ -37,7 +37,8 @@ class WebhooksPage:
 
     async def create(self, request: web.Request) -> web.Response:
         """Create a webhook or ping URL and show it, once only."""
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         post = await form_of(request)
         typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
         if post.get("heartbeat"):  # also in the form of a new job, which is redirected here
@@ -49,7 +50,8 @@ class WebhooksPage:
         return await self._page(request, created=created)
 
     async def revoke(self, request: web.Request) -> web.Response:
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         job = await self._frame.services.jobs.get(caller, ref)
         await self._webhooks.revoke(
             caller, ops.WebhookRef(job=ref, address=request.match_info["address"])
@@ -65,7 +67,8 @@ class WebhooksPage:
         *,
         created: ops.NewJobAddressAnswer | None = None,
     ) -> web.Response:
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         errors: dict[str, list[str]] = {}
         for each in invalid_fields(error):
             errors.setdefault(each.field, []).append(each.message)

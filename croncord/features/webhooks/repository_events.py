@@ -102,7 +102,8 @@ def _workflow_run(event: RepositoryEvent, payload: object) -> RepositoryEvent:
     run = _value(payload, "workflow_run")
     if event.action == "completed":  # a repeated run can still carry its earlier conclusion
         event = event._replace(result=_text(run, "conclusion"))
-    branch, origin = _text(run, "head_branch"), _text(run, "head_repository", "full_name")
+    branch = _text(run, "head_branch")
+    origin = _text(run, "head_repository", "full_name")
     # For a pull request, `head_branch` is the proposed branch, which can be a fork's `main`.
     is_proposed = _text(run, "event").startswith("pull_request")
     if branch and origin and origin == event.repository and not is_proposed:

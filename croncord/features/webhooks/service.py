@@ -211,7 +211,8 @@ class WebhookService:
         idempotency_key: str,
     ) -> Started:
         """Start the webhook's job. A repeated request with its idempotency key returns the first run."""
-        job_id, address = webhook.job_id, webhook.address
+        job_id = webhook.job_id
+        address = webhook.address
         caller = self.caller_of(job_id, address, remote)
         if address.repository is None:
             _reject_event_variables(self._state_client.state.jobs[job_id], environment)
@@ -302,7 +303,8 @@ class WebhookService:
         """
         guess = address_throttle_key(remote, job_id)
         self._throttle.check(guess.key)
-        state, digest = await self._state_client.read(), sha256(key)
+        state = await self._state_client.read()
+        digest = sha256(key)
         for address in state.addresses.get(job_id, ()):
             if address.purpose == purpose and hmac.compare_digest(address.sha256, digest):
                 self._throttle.succeeded(guess.key)

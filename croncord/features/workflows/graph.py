@@ -10,8 +10,10 @@ from croncord.features.workflows.operations import StepStatus, WorkflowStep
 from croncord.web.format import duration
 
 STEPS_MAX: Final = 100
-_CHARACTER, _LINE = 8, 18
-_BADGE_CHARACTERS, _CHARACTERS_MAX = 12, 30
+_CHARACTER = 8
+_LINE = 18
+_BADGE_CHARACTERS = 12
+_CHARACTERS_MAX = 30
 _FRAME_WIDTH, _FRAME_HEIGHT = 44, 40
 """The size of a box without its name and notes."""
 _CONDITIONS: Final = {"failure": "on failure", "always": "on any result"}
@@ -81,7 +83,8 @@ def draw(steps: Sequence[WorkflowStep], statuses: Mapping[str, StepStatus]) -> G
     )
 
     def box(place: Place) -> Box:
-        step, top = named[place.name], place.y - place.height // 2
+        step = named[place.name]
+        top = place.y - place.height // 2
         status = statuses.get(step.job_id)
         return Box(step, status, notes[step.job], top, place.height, bool(place.left))
 

@@ -27,7 +27,8 @@ def neighbors(state: ClusterState, caller: Caller, job: Job) -> tuple[list[Job],
 
 async def group_of(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
     """Return the job and all jobs connected to it, upstream jobs first."""
-    found, todo = {job.id: job}, [job]
+    found = {job.id: job}
+    todo = [job]
     while todo:
         await checkpoint()
         upstream, downstream = neighbors(state, caller, todo.pop())

@@ -50,7 +50,8 @@ class WorkflowHistory:
 
     async def containing(self, run: Run) -> WorkflowRun:
         """Return the workflow run of a visible run. Its outcome includes hidden steps."""
-        services, cache = self._services, self._services.cache
+        services = self._services
+        cache = self._services.cache
         key = ("workflow run", run.flow_id, run.nominal_time, visibility_key(self._caller))
         stamp = workflow_stamp(services.replica.state, services.run_history, run.flow_id)
         found: WorkflowRun | None = cache.find(key, stamp)
@@ -97,7 +98,8 @@ class WorkflowHistory:
 
     def _stamp(self, job: Job) -> Hashable:
         """Return a value that changes with those runs of the job that count, also as time passes."""
-        state, run_history = self._services.replica.state, self._services.run_history
+        state = self._services.replica.state
+        run_history = self._services.run_history
         stamp = job_runs_stamp(state, run_history, job.id)
         if has_records_since(self._services.cache, run_history, job.id, self._until):
             return stamp, self._until
@@ -105,7 +107,8 @@ class WorkflowHistory:
 
     async def _recent(self, jobs: Sequence[Job], limit: int) -> list[Run]:
         """Return one run for each of the newest workflow runs in which any of the jobs took part."""
-        state, run_history = self._services.replica.state, self._services.run_history
+        state = self._services.replica.state
+        run_history = self._services.run_history
         where = RunFilter(job_ids=frozenset(job.id for job in jobs), until=self._until)
         found: dict[str, Run] = {}
         before = ""
@@ -142,7 +145,8 @@ class WorkflowHistory:
 
     async def _last_runs(self, job: Job) -> list[Run]:
         """Return a job's last run and, if that ran without downstream jobs, the last one with them."""
-        state, run_history = self._services.replica.state, self._services.run_history
+        state = self._services.replica.state
+        run_history = self._services.run_history
         where = RunFilter(job_id=job.id, until=self._until)
         runs = await run_page(state, run_history, where, limit=2, before="")
         if runs[1:] and (
@@ -180,7 +184,8 @@ def _status(step: StepOutcome) -> StepStatus:
     if step.result == "not_needed":
         state = "not_needed"
     elif step.is_outdated:
-        state, summary = "warning", "outdated"
+        state = "warning"
+        summary = "outdated"
     return StepStatus(
         state=state,
         run=group.run.id,

@@ -52,7 +52,8 @@ class WorkflowListPage:
         return [web.get("/workflows", self.show), web.get("/workflows/new", self.choose_first_job)]
 
     async def show(self, request: web.Request) -> web.Response:
-        services, query = self._frame.services, request.query
+        services = self._frame.services
+        query = request.query
         search = WorkflowsQuery(
             q=query.get("q", ""),
             tag=tuple(query.getall("tag", ())),
@@ -104,7 +105,8 @@ class WorkflowPage:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show a job's workflow, with the run in `?run=` or the one that determines its status."""
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         workflow = await self._catalog.get(caller, JobQuery(job=ref))
         job = find_job(self._services.replica.state, caller, ref)
         selected = workflow.status
@@ -171,7 +173,8 @@ class WorkflowPage:
 
     async def _graph(self, request: web.Request, inputs: dict[str, Any]) -> Markup:
         """Render the graph if it has changed. Its template uses nothing but `inputs`."""
-        cache, run = self._services.cache, inputs["selected"]
+        cache = self._services.cache
+        run = inputs["selected"]
         key = (
             "workflow graph",
             visit_of(request).root,
@@ -210,7 +213,8 @@ class WorkflowPage:
 
     async def retry_step(self, request: web.Request) -> web.Response:
         """Retry a step and redirect to `next` or to its workflow run."""
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         run = await self._services.reruns.resume(caller, request.match_info["run"])
         return see_other(
             local_path(str(post.get("next", "")), f"/flows/{run.id}"), retry_message(run)
@@ -242,7 +246,8 @@ def _last_steps(steps: Sequence[WorkflowStep]) -> list[str]:
 
 
 async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> Part | None:
-    caller, state = auth.caller(request), frame.services.replica.state
+    caller = auth.caller(request)
+    state = frame.services.replica.state
     job = find_job(state, caller, shown_job.id)
     upstream, downstream = neighbors(state, caller, job)
     if not (upstream or downstream):
@@ -257,7 +262,8 @@ async def job_card(frame: Frame, request: web.Request, shown_job: JobAnswer) -> 
 
 
 async def job_link(frame: Frame, request: web.Request, job: JobAnswer) -> Part:
-    caller, state = auth.caller(request), frame.services.replica.state
+    caller = auth.caller(request)
+    state = frame.services.replica.state
     is_step = any(neighbors(state, caller, find_job(state, caller, job.id)))
     return "workflow_link.html", {"at": workflow_path(job.name, job.id), "is_step": is_step}
 

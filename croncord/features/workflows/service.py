@@ -55,7 +55,8 @@ class WorkflowCatalog:
 
     async def run(self, caller: Caller, run_id: str) -> ops.WorkflowRun:
         """Return the workflow run that a run belongs to. Reads the local state."""
-        services, state = self._services, self._services.replica.state
+        services = self._services
+        state = self._services.replica.state
         run = run_record(state, services.run_history, services.runs.row(state, caller, run_id).id)
         return await WorkflowHistory(services, caller).containing(run)
 

@@ -70,7 +70,8 @@ class Timeline:
         self.seconds = end - start
         idle = [*_gaps((it for it in ordered if it.state != "waiting"), start, end)]
         busy = max(self.seconds - sum(until - since for since, until in idle), 0.001)
-        self._times, self._positions = [start], [0.0]
+        self._times = [start]
+        self._positions = [0.0]
         cuts = [it for it in idle if it[1] - it[0] > max(busy, _IDLE_SECONDS_MIN)]
         for since, until in cuts:
             self._extend(since, since - self._times[-1])
@@ -103,12 +104,14 @@ async def timeline_of(parts: Sequence[FlowPart], now: datetime) -> Timeline:
         part.job: sorted(_seconds(run.finished_at) for run in part.runs if run.finished_at)
         async for part in paced(parts)
     }
-    spans, waits = {}, {}
+    spans = {}
+    waits = {}
     for part in parts:
         async for run in paced(part.runs):
             since = _seconds(run.decided_at)
             if part.after_mode == "all" and (wait := _join_wait(run, part.after, ends)):
-                waits[run.id], since = wait, wait.span.start
+                waits[run.id] = wait
+                since = wait.span.start
             spans[run.id] = [*_spans(run, since, now.timestamp())]
     return Timeline(spans, waits)
 
@@ -124,7 +127,8 @@ def _join_wait(
     )
     if run.rerun_of or len(finished) < max(2, len(upstream)):
         return None
-    (first, _), (last, name) = finished[0], finished[-1]
+    first, _ = finished[0]
+    last, name = finished[-1]
     return JoinWait(name, Span(first, last, "waiting")) if last > first else None
 
 

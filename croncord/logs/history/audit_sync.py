@@ -46,7 +46,8 @@ class AuditSync(PeerSync):
         return await self._peers.audit_days(address)
 
     async def _fill_day(self, address: str, day: str) -> int:
-        taken, after = 0, ""
+        taken = 0
+        after = ""
         while True:
             entries, after = await self._peers.audit_entries(address, day, after)
             head = self._head()

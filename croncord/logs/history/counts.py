@@ -32,7 +32,10 @@ PART_PREFIX_LENGTH: Final = 6
 Digests = dict[str, tuple[int, int]]
 """The number of records and their checksum, by day or by part of a day."""
 
-_DAY, _PART, _JOB, _MARK = b"d", b"p", b"j", b"m"
+_DAY = b"d"
+_PART = b"p"
+_JOB = b"j"
+_MARK = b"m"
 _ALL: Final = b"~"
 _encoder = msgspec.msgpack.Encoder()
 _numbers = msgspec.msgpack.Decoder(tuple[int, ...])
@@ -132,7 +135,8 @@ class CountUpdate:
         self._writing.put(COUNTS, _MARK, with_check(mark))
 
     def _count(self, value: bytes, run: Run, sign: int) -> None:
-        day, check = day_of_id(run.id).encode(), zlib.crc32(value)
+        day = day_of_id(run.id).encode()
+        check = zlib.crc32(value)
         for name in (_DAY + day, _PART + day + run.id[:PART_PREFIX_LENGTH].encode()):
             digest = self._digests.setdefault(name, [0, 0])
             digest[0] += sign

@@ -99,7 +99,8 @@ class DayStore(ABC, Generic[Row]):
         """Return the record count and checksum on disk for each UTC day (`YYYYMMDD`)."""
         found: dict[str, tuple[int, int]] = {}
         while (day := self._next_day(max(found, default=""))) is not None:
-            known, changes = self._day_counts.get(day), self._day_changes[day]
+            known = self._day_counts.get(day)
+            changes = self._day_changes[day]
             if known is None:
                 known = await asyncio.to_thread(self._count, day)
                 if changes == self._day_changes[day]:

@@ -41,7 +41,8 @@ def oldest_kept(now: datetime, days: int) -> datetime:
 
 def last_runs_since(reading: Reading, job_id: str, now: datetime) -> datetime:
     """Return the scheduled time of the oldest of a job's last runs; `BEGINNING` if it has fewer."""
-    index, since = _JobIndex(reading, job_id), now + _MILLISECOND
+    index = _JobIndex(reading, job_id)
+    since = now + _MILLISECOND
     for _ in range(LAST_RUNS):
         if not (key := index.newest_below(_STARTED, first_id(since))):
             return BEGINNING
@@ -68,7 +69,8 @@ def records_before(reading: Reading, job_id: str, cutoff: datetime) -> Iterator[
 
 def cutoff_after(reading: Reading, run: Run, keep: RetentionLimits) -> Cutoff:
     """Return the cutoff that the deletion of an excess record causes."""
-    index, after = _JobIndex(reading, run.job_id), run.nominal_time + _MILLISECOND
+    index = _JobIndex(reading, run.job_id)
+    after = run.nominal_time + _MILLISECOND
     has_run = not (run.never_started or run.is_unreported)
     later = index.oldest_first(_STARTED if has_run else _NEVER_STARTED, first_id(after))
     at = next((_time_of(key) for key, _ in later), after)
@@ -84,7 +86,8 @@ def presumed_cutoffs(
     has_aged = created_at < oldest_kept(now, keep.days)
     if has_aged and created_at < (at := age_cutoff(reading, job_id, keep, now)):
         yield _STARTED + _NEVER_STARTED, Cutoff(at, "days", keep.days)
-    index, counts = _JobIndex(reading, job_id), job_counts(reading, job_id)
+    index = _JobIndex(reading, job_id)
+    counts = job_counts(reading, job_id)
     spared = BROKEN_STATES if counts.failures < keep.failures_per_job else ()
     for states, count in ((_STARTED, counts.runs), (_NEVER_STARTED, counts.never_started)):
         if (surplus := count - keep.runs_per_job) >= 0:
@@ -170,7 +173,8 @@ class _JobIndex:
         return self._reading.get("reason", _UNREPORTED + key) is not None
 
     def _in_state(self, state: RunState, first: bytes) -> Iterator[tuple[bytes, bool]]:
-        prefix, is_failure = self._prefix + index_prefix(state), state in BROKEN_STATES
+        prefix = self._prefix + index_prefix(state)
+        is_failure = state in BROKEN_STATES
         for entry, _ in self._reading.from_key(PAIR, prefix + first):
             if not entry.startswith(prefix):
                 return

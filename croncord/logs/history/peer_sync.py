@@ -62,7 +62,8 @@ class PeerSync(ABC):
             ):
                 self._store.is_filling |= self._store.lacks_rows.is_set()
                 self._store.lacks_rows.clear()
-                answered, begun = set(), self._clock.monotonic()
+                answered = set()
+                begun = self._clock.monotonic()
             answered |= await self.fill(answered)
             self._store.is_filling = False
             await self._clock.sleep(RETRY_SECONDS)

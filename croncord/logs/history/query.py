@@ -71,9 +71,11 @@ class Query:
 
     def _of_jobs(self, where: RunFilter, job_ids: frozenset[str], limit: int) -> Iterator[Step]:
         """Alternate between scan and merge. Both find the same ids, so each id is reported once."""
-        scan, merge = self._scan(where, job_ids), self._merge(where, job_ids)
+        scan = self._scan(where, job_ids)
+        merge = self._merge(where, job_ids)
         # The scan wins if it fills the page in fewer steps than the merge needs to start.
-        credit, credit_per_match = len(job_ids), MERGE_SHARE * len(job_ids) // max(limit, 1)
+        credit = len(job_ids)
+        credit_per_match = MERGE_SHARE * len(job_ids) // max(limit, 1)
         last = self._high
         while True:
             is_scanning = credit >= MERGE_SHARE
@@ -149,7 +151,8 @@ class Query:
                 return
             state = state + 1 if high == found + b"\0" else 1
             if state == len(indexes):
-                high, state = found, 0
+                high = found
+                state = 0
             else:
                 high = found + b"\0"
             yield found, not state

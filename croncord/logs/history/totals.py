@@ -90,7 +90,8 @@ class TotalsStore:
 
         def read() -> list[tuple[Place, Entry]]:
             with self._store.read() as reading:
-                saved, found = table.load_progress(reading), []
+                saved = table.load_progress(reading)
+                found = []
                 changed = saved and self._changes.after(saved.position, enough=10 * SAVED_EVERY)
                 if saved and changed and changed[1] == self._progress.position:
                     self._progress = self._saved = saved
@@ -193,7 +194,8 @@ class TotalsStore:
 
     async def _empty_journal(self) -> None:
         def read(reading: Reading) -> dict[bytes, Entries | None]:
-            rows, count = {}, 0
+            rows = {}
+            count = 0
             for key, entries in table.journal(reading):
                 rows[key] = entries
                 if (count := count + len(entries or ())) >= AT_ONCE:
@@ -219,7 +221,8 @@ class TotalsStore:
 
     async def _merge(self, news: _News) -> None:
         def write(writing: Writing) -> tuple[set[int], set[int]]:
-            changed, damaged = set(), set()
+            changed = set()
+            damaged = set()
             for place, runs in news:
                 try:
                     if table.merge(writing, place, runs):
@@ -295,7 +298,8 @@ class TotalsStore:
 
     async def page(self, last: Place) -> TotalsPage:
         day, after = last
-        cells, size = [], 0
+        cells = []
+        size = 0
         async for job_id, packed in self._stored_cells(day, after):
             pieces = [packed]
             if len(packed.columns) > _PAGE_BYTES:

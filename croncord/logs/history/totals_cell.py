@@ -102,7 +102,8 @@ def marks_between(
     job_id: str, since: datetime, until: datetime, result: Result
 ) -> Iterator[tuple[Place, Entry]]:
     """Yield at least one mark for each day of a period, in any time zone."""
-    first, last = milliseconds(since), milliseconds(until) - 1
+    first = milliseconds(since)
+    last = milliseconds(until) - 1
     for at in (*range(max(0, first, last - KEPT_DAYS * DAY_MS), last, _SHORTEST_DAY_MS), last):
         day, time = divmod(max(0, at), DAY_MS)
         yield (day, job_id), Entry(time, _NO_RUN, result.value, _NO_DURATION)
@@ -291,7 +292,8 @@ def sum_up(
 
 def _slices(times: list[int], edges: Sequence[int], start: int) -> Iterator[tuple[int, int, int]]:
     """Yield each period that has runs, with their positions. `times` count from `start`."""
-    first, stop = bisect_left(times, edges[0] - start), bisect_left(times, edges[-1] - start)
+    first = bisect_left(times, edges[0] - start)
+    stop = bisect_left(times, edges[-1] - start)
     while first < stop:
         following = bisect_right(edges, start + times[first])
         end = bisect_left(times, edges[following] - start)

@@ -20,7 +20,10 @@ from croncord.logs.output.keys import pack_number, with_check, without_check
 from croncord.logs.store import Reading, Writing
 
 TOTALS: Final = "totals"
-_CELL, _DAY, _JOURNAL, _PROGRESS = b"c", b"d", b"j", b"p"
+_CELL = b"c"
+_DAY = b"d"
+_JOURNAL = b"j"
+_PROGRESS = b"p"
 _DAY_BYTES: Final = 3
 _CHECKSUM_BYTES: Final = 7
 
@@ -88,7 +91,8 @@ def merge(writing: Writing, place: Place, news: Iterable[Entry] | Packed) -> boo
 
 def remove_damaged(writing: Writing, day: int) -> None:
     """Delete a day's corrupted cells, so that its checksum differs from that of other members."""
-    checksum, damaged = 0, []
+    checksum = 0
+    damaged = []
     for key, value in _below(writing, _cell_key(day)):
         try:
             checksum ^= _checksum(key.decode(), from_bytes(value))

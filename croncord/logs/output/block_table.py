@@ -44,14 +44,16 @@ def _pieces(value: bytes, page_capacity: int) -> Iterator[bytes]:
 
 def blocks_from(reading: Reading, key: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield keys and blocks in order, from the first block not below `key`."""
-    head, pieces = b"", list[bytes]()
+    head = b""
+    pieces = list[bytes]()
     for found, piece in reading.from_key(BLOCKS, key):
         if pieces and found.startswith(head) and len(found) > BLOCK_KEY_BYTES:
             pieces.append(piece)
             continue
         if pieces:
             yield head, b"".join(pieces)
-        head, pieces = found, [piece]
+        head = found
+        pieces = [piece]
     if pieces:
         yield head, b"".join(pieces)
 

@@ -100,7 +100,8 @@ def encode_block(header: BlockHeader, raw: bytes) -> bytes:
 
 def decode_header(value: bytes) -> BlockHeader:
     """Return a block's header. Raises DamagedError."""
-    fields, check = value[: _HEADER.size], value[_HEADER.size : _DATA]
+    fields = value[: _HEADER.size]
+    check = value[_HEADER.size : _DATA]
     if check != _CHECK.pack(zlib.crc32(fields)):
         raise DamagedError("the stored log is corrupted: invalid block header", hint=DAMAGED_HINT)
     codec, *counts = _HEADER.unpack(fields)

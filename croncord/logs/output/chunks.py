@@ -65,7 +65,8 @@ def cut_blocks(
         header = BlockHeader(size, one.source_end, at.bytes, at.lines, one.bytes, one.lines)
         blocks.append(Block(at.offset, header, one.data))
         at = Position(one.end, one.source_end, at.bytes + one.bytes, at.lines + one.lines)
-        group, size = [], 0
+        group = []
+        size = 0
     return blocks, at
 
 
@@ -77,7 +78,8 @@ def merge(chunks: Sequence[Chunk]) -> list[Chunk]:
     for chunk in chunks:
         if group and size + len(chunk.data) > CHUNK_BYTES:
             merged.append(join(group))
-            group, size = [], 0
+            group = []
+            size = 0
         group.append(chunk)
         size += len(chunk.data)
     if group:

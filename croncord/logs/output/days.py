@@ -175,13 +175,15 @@ class Days:
 
         Return False if that must be tried again, because the day is in use or the disk is too full.
         """
-        copy, old = self._root / f"{_DROPPED}copy-{name}", self._root / f"{_DROPPED}{name}"
+        copy = self._root / f"{_DROPPED}copy-{name}"
+        old = self._root / f"{_DROPPED}{name}"
         try:
             with self.existing(name) as store:
                 if store is None:
                     return True
                 with store.read() as reading:
-                    version, used = reading.id, reading.used_bytes(BLOCKS)
+                    version = reading.id
+                    used = reading.used_bytes(BLOCKS)
                 if disk_bytes(store.path) <= 2 * used + _SLACK_BYTES:
                     return True
                 if shutil.disk_usage(self._root).free < 2 * used + _SLACK_BYTES:

@@ -59,10 +59,12 @@ class Budget:
 
     def _check(self) -> str:
         stats = os.statvfs(self._disk.root)
-        free, total = stats.f_frsize * stats.f_bavail, stats.f_frsize * stats.f_blocks
+        free = stats.f_frsize * stats.f_bavail
+        total = stats.f_frsize * stats.f_blocks
         if free < min(FREE_BYTES, FREE_FRACTION * total):
             return f"the disk has only {free >> 20} MiB free"
-        used, bytes_max = self._disk.file_bytes(), self.bytes_max
+        used = self._disk.file_bytes()
+        bytes_max = self.bytes_max
         if used > bytes_max:
             return f"run logs use {used >> 20} MiB of disk space, and the limit is {bytes_max >> 20} MiB"
         return ""

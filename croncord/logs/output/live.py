@@ -122,7 +122,8 @@ class LiveLog:
             end += frame.size
             if end - start >= CHUNK_BYTES:
                 self._add(batch, data[start:end], end - start)
-                batch, start = [], end
+                batch = []
+                start = end
         if batch:
             self._add(batch, data[start:end], end - start)
 

@@ -208,7 +208,8 @@ class LiveLogs:
         if log.finished or (has_blocks and not is_journaled):
             log.first_entry = log.tail_since = None
         elif has_blocks:
-            log.first_entry, log.tail_since = self._sequence, self._now()
+            log.first_entry = self._sequence
+            log.tail_since = self._now()
         elif is_journaled and log.first_entry is None:
             log.first_entry = self._sequence
 

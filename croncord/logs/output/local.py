@@ -193,7 +193,9 @@ class LocalLogs(HeldLogs):
             if live.row.fenced and not (is_own or repairs):
                 raise _fenced(key)
             live.is_fenced = False
-            live.resting, live.behind, live.is_own = False, behind, is_own
+            live.resting = False
+            live.behind = behind
+            live.is_own = is_own
         return live.taken
 
     def _has_blocks(self, raw_key: bytes) -> bool:
@@ -376,7 +378,8 @@ class LocalLogs(HeldLogs):
         self._live.fence(live)
         live.resting = True
         live.announce()
-        size, info = live.end, live.tally.final()
+        size = live.end
+        info = live.tally.final()
         try:
             async with asyncio.timeout(CLOSE_PATIENCE_SECONDS):
                 await self._writer.flush()
@@ -438,7 +441,8 @@ class LocalLogs(HeldLogs):
 
     async def days(self) -> list[str]:
         """Return the days in the index or on disk, oldest first."""
-        days, first = set(self._disk.days.names()), b""
+        days = set(self._disk.days.names())
+        first = b""
         while rows := await self.in_thread(partial(self._disk.outputs, first, 1)):
             days.add(day := day_of(rows[0][0]))
             first = day_start(day, days_later=1)

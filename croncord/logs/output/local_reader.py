@@ -37,7 +37,9 @@ def read_blocks(disk: Disk, raw_key: bytes, offset: int) -> bytes:
 
 def _read_whole(disk: Disk, raw_keys: Sequence[bytes]) -> tuple[dict[bytes, bytes], list[bytes]]:
     """Return the closed logs that fit in a bundle, and the keys of corrupted ones."""
-    found, damaged, room = {}, [], BUNDLE_BYTES
+    found = {}
+    damaged = []
+    room = BUNDLE_BYTES
     for raw_key, packed in zip(raw_keys, disk.packed_rows(raw_keys), strict=True):
         try:
             row = None if packed is None else unpack_row(packed)
@@ -180,7 +182,8 @@ class HeldLogs:
         if row is None:
             return None
         if row.closed:
-            closed, durable = row.info, row.info.bytes
+            closed = row.info
+            durable = row.info.bytes
             return LogStatus(size=row.size, complete=True, info=closed, durable_bytes=durable)
         try:
             held = self._disk.blocks_end(raw_key)

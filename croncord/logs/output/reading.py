@@ -127,7 +127,8 @@ class ChunkDecoder:
         for frame in frames:
             if group and not (_alike(group[-1], frame) and size + frame.size <= _CHUNK_BYTES):
                 self._finish(group, chunks)
-                group, size = [], 0
+                group = []
+                size = 0
             group.append(frame)
             size += frame.size
         if group:

@@ -111,7 +111,8 @@ class LocalSearch:
         if self._local.status(key) is None or not self._local.is_current(key):
             raise NotFound("this node has at most the beginning of the log")
         before = len(hits)
-        text, lines = b"", _Lines(key, after, hits)
+        text = b""
+        lines = _Lines(key, after, hits)
         reader = _TextReader(order.stream)
         try:
             async for data in local_frames(self._local, key, offset=0, follow=False):
@@ -194,7 +195,8 @@ class _Lines:
             _, newline, rest = text.partition(b"\n")
             shorter = self._beginning + newline + rest
             removed = len(text) - len(shorter)
-            text, self._beginning = shorter, b""
+            text = shorter
+            self._beginning = b""
             starts = [start - removed if start else 0 for start in starts]
             self._skipped += removed
         self._complete(text)
@@ -222,7 +224,8 @@ class _Lines:
                 )
                 self._hits.append(hit)
         self._offset += self._skipped + len(text)
-        self._skipped, self._is_skipped_match = 0, False
+        self._skipped = 0
+        self._is_skipped_match = False
         self._line += text.count(b"\n")
         self._tail = (self._tail + lines_before(text, len(text)))[-CONTEXT_LINES:]
 

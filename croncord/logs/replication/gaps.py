@@ -106,9 +106,12 @@ class Gaps:
 def _replace(
     writing: Writing, reason: Absence, changed: Mapping[str, RunGaps], total: Total
 ) -> Total:
-    runs, times, is_latest_gone = total.runs, {total.latest}, False
+    runs = total.runs
+    times = {total.latest}
+    is_latest_gone = False
     for run_id, gaps in changed.items():
-        old, new = _get(writing, reason, run_id), gaps.get(reason)
+        old = _get(writing, reason, run_id)
+        new = gaps.get(reason)
         if old == new:
             continue
         runs += (new is not None) - (old is not None)

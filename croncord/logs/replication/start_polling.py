@@ -87,7 +87,8 @@ class StartPoller:
         loop = asyncio.get_running_loop()
         try:
             while runs:
-                now, is_burst = loop.time(), len(runs) > BURST
+                now = loop.time()
+                is_burst = len(runs) > BURST
                 due = [key for key, run in runs.items() if run.poll_at <= now]
                 for first in range(0, len(due), AT_ONCE):
                     found = await self._held(name, due[first : first + AT_ONCE])

@@ -90,7 +90,8 @@ class Survey:
     async def catch_up(self) -> None:
         """Check everything that has changed since the last call. Raises StoreError."""
         await self._follow_up()
-        progress, has_more = self._saved, True
+        progress = self._saved
+        has_more = True
         while has_more:
             progress, has_more = await self._step(progress)
             if not has_more or self._clock.monotonic() - self._saved_at >= PASS_SECONDS:
@@ -162,7 +163,8 @@ class Survey:
         Lost logs are queried once after startup, and then only while the loss fails the health
         check.
         """
-        total, last = self._gaps.totals[reason], self._rechecked_at.get(reason)
+        total = self._gaps.totals[reason]
+        last = self._rechecked_at.get(reason)
         if last is None:
             return True
         pause = timedelta(seconds=total.runs / RECHECKS_PER_SECOND)
@@ -184,7 +186,8 @@ class Survey:
     ) -> None:
         ordered = sorted(set(run_ids))
         for first in range(0, len(ordered), RUNS_AT_ONCE):
-            batch, open_runs = ordered[first : first + RUNS_AT_ONCE], self._replica.state.open_runs
+            batch = ordered[first : first + RUNS_AT_ONCE]
+            open_runs = self._replica.state.open_runs
             stored = zip(batch, self._run_history.get_many(batch), strict=True)
             records = {run_id: open_runs.get(run_id, run) for run_id, run in stored}
             await self._check(records, ask_again=ask_again)
@@ -233,7 +236,8 @@ class Survey:
         absent: dict[LogKey, Absence] = {}
         queries: dict[LogKey, Query] = {}
         lost: set[LogKey] = set()
-        fetching, missing = self._replicator.fetching, self._replicator.missing
+        fetching = self._replicator.fetching
+        missing = self._replicator.missing
         for run, need in needs:
             entry = need.key, need.closed.sha256
             reason = next((it for it, gap in known[run.id].items() if entry in gap.logs), None)

@@ -192,7 +192,8 @@ class Agent:
         return self._takes_runs() and self._has_identity()
 
     def _takes_runs(self) -> bool:
-        me, own = self._replica.state.nodes.get(self._name), self._capabilities
+        me = self._replica.state.nodes.get(self._name)
+        own = self._capabilities
         # After a restart with fewer settings, the new registration moves runs to other nodes.
         is_outdated = me and own is not None and any(it not in own for it in me.capabilities)
         return self._is_caught_up and not self._is_draining and not is_outdated

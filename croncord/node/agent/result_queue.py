@@ -51,10 +51,12 @@ def result_of(
     `restarts` means that the next boot repeats the run.
     """
     if end.outcome == "exited":
-        state, reason = (RunState.SUCCEEDED if end.exit_code == 0 else RunState.FAILED), None
+        state = RunState.SUCCEEDED if end.exit_code == 0 else RunState.FAILED
+        reason = None
     elif end.outcome == "node_stopped" and end.is_host_shutdown and restarts:
         # As under cron, such a job is often a daemon, which only a shutdown ends.
-        state, reason = RunState.KILLED, Reason.NODE_STOPPED
+        state = RunState.KILLED
+        reason = Reason.NODE_STOPPED
     else:
         state, reason = _STATES[end.outcome]
     return RunResult(

@@ -70,12 +70,15 @@ class Decider:
 
     def __init__(self, local: LocalJob, job: Job, facts: Facts, running: str) -> None:
         """Take the ID of a run of the job whose script is alive on this node as `running`."""
-        self._local, self._job, self._facts = local, job, facts
+        self._local = local
+        self._job = job
+        self._facts = facts
         self._running = "" if job.spec.overlap == "allow" else running
 
     def entries(self) -> list[Entry]:
         """Return the next entries, of which only the last can start. Raises ScheduleError."""
-        local, now = self._local, self._facts.now
+        local = self._local
+        now = self._facts.now
         late, current = self._late_and_current()
         waited, local.late = local.late, None
         local.look_at = current.due - _HEAD_START if current else None
@@ -107,11 +110,13 @@ class Decider:
 
     def _late_and_current(self) -> tuple[deque[_Time], _Time | None]:
         """Return the newest late times, without reading all of a long outage, and the next time."""
-        facts, done_until = self._facts, self._local.progress.done_until
+        facts = self._facts
+        done_until = self._local.progress.done_until
         span = timedelta(seconds=facts.late_max + self._job.spec.jitter_seconds) + _LATE_AFTER
         while True:
             start = max(done_until, facts.now - span)
-            late, current = deque[_Time](maxlen=facts.late_max), None
+            late = deque[_Time](maxlen=facts.late_max)
+            current = None
             for it in self._times_after(start):
                 if not self._is_late(it):
                     current = it
@@ -125,7 +130,8 @@ class Decider:
         times = self._local.times_after(after)
         time = next(times, None)
         while time is not None:
-            following, due = next(times, None), due_at(self._job, time)
+            following = next(times, None)
+            due = due_at(self._job, time)
             # Times are reported in order, so jitter must not move one behind the next.
             yield _Time(time, min(due, following or due), following)
             time = following
@@ -140,7 +146,8 @@ class Decider:
         return is_off and bool(catch_up_host(self._job.spec))
 
     def _may_catch_up(self, it: _Time) -> bool:
-        spec, age = self._job.spec, self._facts.now - it.due
+        spec = self._job.spec
+        age = self._facts.now - it.due
         if self._was_off(it):
             return False
         return age <= _LATE_AFTER or (
@@ -148,7 +155,8 @@ class Decider:
         )
 
     def _catch_up(self, it: _Time) -> list[Entry]:
-        local, facts = self._local, self._facts
+        local = self._local
+        facts = self._facts
         # After a rollback of this disk, only the cluster knows that the time has run.
         if local.late is None or facts.confirmed_at < local.late[1]:
             local.late = local.late or (it.time, facts.monotonic)
@@ -165,10 +173,12 @@ class Decider:
 
     def _turn(self, it: _Time, action: Action) -> list[Entry]:
         """Apply the concurrency policy."""
-        local, now = self._local, self._facts.now
+        local = self._local
+        now = self._facts.now
         if not self._running:
             at = max(now, it.due)
-            local.delay, local.queued = at - it.due, None
+            local.delay = at - it.due
+            local.queued = None
             return [new_entry(self._job, it.time, action, at)]
         # A script that started late must not cost the next time its run.
         if now < it.due + min(local.delay, _DEFERRAL_MAX):
@@ -179,7 +189,8 @@ class Decider:
             return [self._entry(it, "overlap", detail)]
         if it.following is not None and it.following <= now:
             return [self._entry(it, "queue_full", f"{detail}, and a newer run waits instead")]
-        local.queued, local.look_at = it.time, now + _LOOK
+        local.queued = it.time
+        local.look_at = now + _LOOK
         return []
 
     def _look_in(self, delay: timedelta) -> None:

@@ -18,14 +18,16 @@ class Entries:
     """Oldest first. Neighbors that differ only in their times share one object."""
 
     def __init__(self) -> None:
-        self._times, self._ats = array("q"), array("q")
+        self._times = array("q")
+        self._ats = array("q")
         self._shared: list[Entry] = []
 
     def __len__(self) -> int:
         return len(self._times)
 
     def __getitem__(self, index: int) -> Entry:
-        time, at = _instant(self._times[index]), _instant(self._ats[index])
+        time = _instant(self._times[index])
+        at = _instant(self._ats[index])
         return replace(self._shared[index], time=time, at=at)
 
     def __iter__(self) -> Iterator[Entry]:
@@ -50,7 +52,8 @@ class Entries:
         return next((self[it].time for it in later if self._shared[it].has_started), None)
 
     def add(self, entry: Entry) -> None:
-        index, shared = self._count_until(entry.time), replace(entry, time=_EPOCH, at=_EPOCH)
+        index = self._count_until(entry.time)
+        shared = replace(entry, time=_EPOCH, at=_EPOCH)
         if index and self._shared[index - 1] == shared:
             shared = self._shared[index - 1]
         self._times.insert(index, _number(entry.time))

@@ -26,7 +26,8 @@ log = logging.getLogger(__name__)
 ENTRIES_MAX: Final = 10_000
 MILLISECOND: Final = timedelta(milliseconds=1)
 
-_encode, _decode = msgspec.msgpack.encode, msgspec.msgpack.decode
+_encode = msgspec.msgpack.encode
+_decode = msgspec.msgpack.decode
 
 
 class FormerSchedule(Value, frozen=True, kw_only=True):

@@ -71,7 +71,8 @@ class LocalJobs:
         self._former_jobs: set[str] = set()
         """Their scripts may outlast their delegations."""
         self._is_stopping = False
-        self._wakeup, self._needs_cluster = asyncio.Event(), asyncio.Event()
+        self._wakeup = asyncio.Event()
+        self._needs_cluster = asyncio.Event()
         self._background = TaskSet("the autonomous jobs")
         self._starts = LocalStarts(
             host,
@@ -142,7 +143,8 @@ class LocalJobs:
         return self._starts.blocks(run)
 
     def _will_report_original(self, rerun: Run) -> bool:
-        local, time = self._journal.jobs.get(rerun.job_id), rerun.nominal_time
+        local = self._journal.jobs.get(rerun.job_id)
+        time = rerun.nominal_time
         owner = self._replica.state.delegations.of_node(self._name).get(rerun.job_id)
         job = local.definition.job if local else None
         if not (local and job and owner) or time <= owner.reported_until:
@@ -161,7 +163,8 @@ class LocalJobs:
             self._wakeup.set()
 
     def _is_outdated(self) -> bool:
-        owners, jobs = self._replica.state.delegations.of_node(self._name), self._journal.jobs
+        owners = self._replica.state.delegations.of_node(self._name)
+        jobs = self._journal.jobs
         if owners.keys() != jobs.keys():
             return True
         return any(it.terms != jobs[job_id].terms for job_id, it in owners.items())
@@ -185,7 +188,9 @@ class LocalJobs:
                 self._wakeup.set()
 
     def _take_terms(self) -> None:
-        state, journal, facts = self._replica.state, self._journal, self._starts.facts()
+        state = self._replica.state
+        journal = self._journal
+        facts = self._starts.facts()
         owners = state.delegations.of_node(self._name)
         carried = {
             local.id: self._end(local, owners.get(local.id))
@@ -194,7 +199,8 @@ class LocalJobs:
         }
         process_start = facts.now - timedelta(seconds=facts.monotonic - self._started_at)
         for job_id, owner in owners.items():
-            job, known = state.jobs.get(job_id), journal.jobs.get(job_id)
+            job = state.jobs.get(job_id)
+            known = journal.jobs.get(job_id)
             if known is None:
                 terms.begin(journal, owner, job, to_milliseconds(process_start))
                 journal.add(journal.jobs[job_id], carried.get(job_id, ()))
@@ -252,7 +258,8 @@ class LocalJobs:
                     self._released.remove(key)
 
     def _keep_leftovers(self, local: LocalJob) -> None:
-        keys, job = (local.key_of(it) for it in local.entries), local.definition.job
+        keys = (local.key_of(it) for it in local.entries)
+        job = local.definition.job
         unknown = [it for it in keys if self.has_attempt(it) and not self._take_over(it)]
         if job and unknown:
             log.warning("job %r was taken back with %d unreported runs", job.name, len(unknown))
@@ -372,7 +379,8 @@ class LocalJobs:
         A run that started more than three hours early is recorded when it ends, under the current
         time.
         """
-        host_now, leader_now = to_milliseconds(self._clock.now()), self._leader_now()
+        host_now = to_milliseconds(self._clock.now())
+        leader_now = self._leader_now()
         limit = leader_now + _FAR_AHEAD
         owners = self._replica.state.delegations.of_node(self._name)
         for local in [it for it in self._journal.jobs.values() if it.entries]:

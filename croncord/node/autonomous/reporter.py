@@ -67,13 +67,15 @@ class Reporter:
         self.wakeup = asyncio.Event()
 
     async def run(self) -> None:
-        pause_seconds, sent = _PAUSE_SECONDS, list[JobReport]()
+        pause_seconds = _PAUSE_SECONDS
+        sent = list[JobReport]()
         while True:
             self.wakeup.clear()
             reports = self._reports()
             if not reports:
                 await wait_for(self.wakeup, self._clock, min(self._early_seconds, default=None))
-                pause_seconds, sent = _PAUSE_SECONDS, []
+                pause_seconds = _PAUSE_SECONDS
+                sent = []
             elif reports == sent or not await self._send(reports):
                 await self._clock.sleep(pause_seconds)
                 pause_seconds, sent = min(2 * pause_seconds, _PAUSE_SECONDS_MAX), []
@@ -98,7 +100,8 @@ class Reporter:
 
     def _reports(self) -> list[JobReport]:
         self._early_seconds = []
-        me, now = self._replica.state.nodes.get(self._name), self._leader_now()
+        me = self._replica.state.nodes.get(self._name)
+        now = self._leader_now()
         if me is None or not me.up or (self._is_for_backlog and self._jobs.is_uploading()):
             return []
         room = BACKLOG_BATCH if self._is_for_backlog else REPORT_ENTRIES_MAX
@@ -128,7 +131,8 @@ class Reporter:
             # The cluster learns of a backlog at once, even if its entries have to wait.
             is_news = is_overdue and not owner.has_backlog
             return replace(report, has_backlog=True) if is_news else None
-        done_until, is_recalled = local.progress.done_until, local.terms.is_recalled
+        done_until = local.progress.done_until
+        is_recalled = local.terms.is_recalled
         unsent = islice(local.entries.after(owner.reported_until), room)
         passed = takewhile(lambda it: self._has_passed(owner, it.time, now), unsent)
         entries = tuple(it for it in passed if is_recalled or it.time <= done_until)

@@ -40,7 +40,8 @@ _REST_SECONDS_PER_JOB: Final = 0.0001
 """A step passes over all jobs, so a node with many collects its wakeups for this long."""
 _MISSED_PER_STEP: Final = 500
 """Further jobs wait for the next step, because the memory of a large write stays with the process."""
-_LATE_MIN, _LATE_MAX = 10, 5000
+_LATE_MIN = 10
+_LATE_MAX = 5000
 
 _Start = tuple[LocalJob, Entry, LaunchRequest]
 
@@ -87,7 +88,8 @@ class LocalStarts:
         return is_blocked
 
     async def wait(self, seconds: float | None) -> None:
-        count, began = len(self._journal.jobs), self._clock.monotonic()
+        count = len(self._journal.jobs)
+        began = self._clock.monotonic()
         if seconds is not None and count > _BURST_JOBS:
             await self._clock.sleep(max(0.0, min(seconds, count * _REST_SECONDS_PER_JOB)))
             seconds -= self._clock.monotonic() - began
@@ -95,13 +97,16 @@ class LocalStarts:
 
     async def start_due(self, *, is_allowed: bool) -> float | None:
         """Journal and launch what is due, and return the seconds until the next time."""
-        facts, starts = self.facts(), list[_Start]()
-        obstacle, is_set_back = self._host.obstacle(), facts.now < self._looked_at
+        facts = self.facts()
+        starts = list[_Start]()
+        obstacle = self._host.obstacle()
+        is_set_back = facts.now < self._looked_at
         self._note_time(facts)
         running_since = facts.now - timedelta(
             seconds=self._clock.monotonic() - self._began_monotonic
         )
-        may_start, count = is_allowed and not obstacle, self._journal.count
+        may_start = is_allowed and not obstacle
+        count = self._journal.count
         for local in self._journal.jobs.values():
             terms.rewind(self._journal, local, facts.now)
             terms.resume(self._journal, local, self._passed_over, running_since)
@@ -135,11 +140,13 @@ class LocalStarts:
         step = facts.instance_since - self._instance_since
         if abs(step) > TOLERANCE:
             self._passed_over = (self._looked_at, facts.now) if step > timedelta() else None
-        self._looked_at, self._instance_since = facts.now, facts.instance_since
+        self._looked_at = facts.now
+        self._instance_since = facts.instance_since
 
     def _next_burst(self, now: datetime) -> tuple[datetime, list[LocalJob]]:
         """Return when to prepare the next jobs of which many are due together, and those jobs."""
-        groups, soon = dict[datetime, list[LocalJob]](), now + timedelta(seconds=2 * LOOK_SECONDS)
+        groups = dict[datetime, list[LocalJob]]()
+        soon = now + timedelta(seconds=2 * LOOK_SECONDS)
         for local in self._journal.jobs.values():
             at = local.look_at or soon
             # A very frequent job would always be starting, and never be reported.
@@ -217,7 +224,8 @@ class LocalStarts:
 
     def facts(self) -> Facts:
         # In this order, preemption in between delays a start instead of advancing it.
-        now, monotonic = to_milliseconds(self._clock.now()), self._clock.monotonic()
+        now = to_milliseconds(self._clock.now())
+        monotonic = self._clock.monotonic()
         share = ENTRIES_MAX // max(1, len(self._journal.jobs))
         return Facts(
             node=self._name,

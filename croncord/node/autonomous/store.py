@@ -102,7 +102,8 @@ class FileStore:
     def _read(self) -> tuple[dict[str, bytes], int]:
         """Return the values and the end of the last record. Raises ValueError for damage."""
         values: dict[str, bytes] = {}
-        header, at = self._payload(0), _HEADER_BYTES
+        header = self._payload(0)
+        at = _HEADER_BYTES
         while payload := self._payload(at):
             at += _PREFIX.size + len(payload)
             for key, value in msgspec.msgpack.decode(payload).items():

@@ -35,7 +35,8 @@ def begin(journal: Journal, owner: Delegation, job: Job | None, process_start: d
 
 def acknowledge(journal: Journal, local: LocalJob, owner: Delegation) -> list[Entry]:
     """Forget and return the entries that the cluster has."""
-    progress, until = local.progress, owner.reported_until
+    progress = local.progress
+    until = owner.reported_until
     if local.late and local.undecided_from != owner.undecided_from:
         local.look_at = local.late[0]
     local.undecided_from = owner.undecided_from
@@ -54,8 +55,10 @@ def acknowledge(journal: Journal, local: LocalJob, owner: Delegation) -> list[En
 def change(
     journal: Journal, local: LocalJob, owner: Delegation, job: Job | None, facts: Facts
 ) -> None:
-    old, terms = local.definition, owner.terms
-    local.look_at, local.late = facts.now, None
+    old = local.definition
+    terms = owner.terms
+    local.look_at = facts.now
+    local.late = None
     if terms.set_back_at != old.terms.set_back_at:
         sent_until = local.progress.sent_until
         journal.advance(local, sent_until=min(sent_until, owner.reported_until))
@@ -70,7 +73,8 @@ def change(
         former = ()
     elif terms.anchor != old.terms.anchor:
         if terms.former_until is not None and terms.former_until > done_until:
-            first_due, until = old.terms.first_due, terms.former_until
+            first_due = old.terms.first_due
+            until = terms.former_until
             former += (FormerSchedule(job=old.job, first_due=first_due, until=until),)
         with suppress(ScheduleError):  # logged when the job is decided
             journal.add(local, _passed_unknown(local, job, terms.first_due, facts))
@@ -120,7 +124,8 @@ def resume(
     process_start: datetime,
 ) -> None:
     """Continue where the job was before its clock was behind."""
-    job, done_until = local.definition.job, local.progress.done_until
+    job = local.definition.job
+    done_until = local.progress.done_until
     until = job and processed_until(
         job, passed_over, done_until=done_until, running_since=process_start
     )

@@ -156,7 +156,8 @@ class ContainerExecutor:
             ) from None
 
     def _draw_up(self, request: LaunchRequest, now_ms: int) -> _Prepared:
-        account, owner = _job_account(request), launch_spec.find_account("")
+        account = _job_account(request)
+        owner = launch_spec.find_account("")
         script = prepare_script(request.script, "/bin/sh")
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
         files = launch_spec.named_files(request)

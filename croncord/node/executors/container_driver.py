@@ -149,7 +149,8 @@ class Driver:
                     "to avoid that, use an image with a shell"
                 )
                 self._send([warning])
-                arguments, piped = test["fallback"], []
+                arguments = test["fallback"]
+                piped = []
             command = complete_command(self._order, arguments, image)
             self._update(program=command.program, has_prelude=command.has_prelude)
             passed = pass_variables(self._order["environment"], piped)
@@ -188,7 +189,9 @@ class Driver:
 
     def _pull(self) -> dict[str, Any]:
         """Return the result of `image inspect`."""
-        image, policy, program = self._spec["image"], self._spec["pull"], self._runtime.program
+        image = self._spec["image"]
+        policy = self._spec["pull"]
+        program = self._runtime.program
         if policy in ("missing", "never") and (local := self._runtime.find_image(image)):
             return local
         if policy == "never":
@@ -319,7 +322,8 @@ class Driver:
 
     def _initialize(self) -> None:
         """Verify the groups and watch the process limit before the job's command can run."""
-        groups, processes = self._spec["groups"], self._order["processes"]
+        groups = self._spec["groups"]
+        processes = self._order["processes"]
         if groups and self._runtime.program == "docker":
             check_runc_version(self._runtime)
         if self._runtime.program == "docker" or not (groups or processes):
@@ -345,7 +349,8 @@ class Driver:
     ) -> str:
         """Run a command with its output in the run's log, and return its error message, if any."""
         is_live = arguments[0] == "pull"
-        deadline, recent = time.monotonic() + seconds, b""
+        deadline = time.monotonic() + seconds
+        recent = b""
         source, sink = os.pipe()
         with contextlib.ExitStack() as stack:
             stack.callback(os.close, source)
@@ -425,7 +430,9 @@ class Driver:
         """Wait for a Docker daemon that restarts, and return whether the container still runs."""
         if self._runtime.program != "docker" or (client.poll() or 0) <= 0:
             return False
-        deadline, state, was_down = time.monotonic() + SETUP_SECONDS, None, False
+        deadline = time.monotonic() + SETUP_SECONDS
+        state = None
+        was_down = False
         while state is None:
             if limit := self._exceeded_limit():
                 self._update(limit=limit)
@@ -448,8 +455,11 @@ class Driver:
 
     def _watch(self, client: subprocess.Popen[bytes]) -> None:
         """Return when the client has exited or the container must be stopped."""
-        call_seconds, begun = self._runtime.call_seconds, time.monotonic()
-        has_started, inspect_at, ended_at = False, begun + _POLL_SECONDS, math.inf
+        call_seconds = self._runtime.call_seconds
+        begun = time.monotonic()
+        has_started = False
+        inspect_at = begun + _POLL_SECONDS
+        ended_at = math.inf
         has_limits = self._order["memory_bytes"] or self._order["processes"]
         while client.poll() is None:
             now = time.monotonic()
@@ -490,7 +500,8 @@ class Driver:
                 self._note("a process in the container was killed for lack of memory")
             else:
                 limit = "limit_memory"
-        program, lost = self._runtime.program, ""
+        program = self._runtime.program
+        lost = ""
         is_own_failure = client.returncode < 0 or client.returncode == _CLIENT_FAILURE
         if state.is_removed and not (is_own_failure or self.report.has_log_gap):
             self._update(limit=limit, is_removed=True, may_run=False, exit_code=client.returncode)

@@ -99,7 +99,8 @@ def check_paths(
 
 
 def _look_up(link_target: Callable[[str], str], path: str) -> _Lookup:
-    here, directories = "/", set()
+    here = "/"
+    directories = set()
     links: list[str] = []
     names = _names(path)
     while names:

@@ -129,7 +129,8 @@ class ContainerShim(Shim):
     def _launch(self) -> Launched:
         wait_for_start_time(self._order)
         try:
-            (stdout, out), (stderr, err) = os.pipe(), os.pipe()
+            stdout, out = os.pipe()
+            stderr, err = os.pipe()
             driver = self._fork(lambda it: it.run(out, err), out, err)
         except OSError as error:
             raise LaunchError(f"cannot create a process for the container: {error}") from error
@@ -225,7 +226,8 @@ class ContainerShim(Shim):
         self._wait_for_driver()
 
     def _conclude(self) -> None:
-        report, cause = self._report, ""
+        report = self._report
+        cause = ""
         is_stopped = report.is_interrupted and self._signalled_ms is not None
         if not is_stopped and (cause := self._start_error()):
             self._outcome = "start_failed"
@@ -262,7 +264,8 @@ class ContainerShim(Shim):
 
     def _exec_error(self, stderr: bytes) -> str:
         """Recognize a log that has nothing but the error of executing the command."""
-        program, has_prelude = self._report.program, self._report.has_prelude
+        program = self._report.program
+        has_prelude = self._report.has_prelude
         advice = "Name a program of the image in the script's #! line or in container.command"
         if program != self._order["argv"][0]:
             advice = "Check the image's ENTRYPOINT and CMD, and container.args"

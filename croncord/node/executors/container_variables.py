@@ -45,7 +45,9 @@ class Variables(NamedTuple):
 
 def pass_variables(variables: Mapping[str, str], piped: Collection[str]) -> Variables:
     """Encode the variables. `piped` names those for stdin. Raises StartRefused."""
-    lines, exports, by_name = [], [], {}
+    lines = []
+    exports = []
+    by_name = {}
     for name, value in variables.items():
         fits = _fits_env_file(name, value)
         if name in piped:

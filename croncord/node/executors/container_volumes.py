@@ -181,7 +181,8 @@ def _check_stable(path: Path) -> None:
     """Raise ValueError if a user other than root and the daemon's can redirect the path."""
     trusted = (0, os.geteuid())
     for step in (*reversed(path.parents), path)[1:]:
-        parent, entry = step.parent.stat(), step.lstat()
+        parent = step.parent.stat()
+        entry = step.lstat()
         is_shared = parent.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
         is_protected = parent.st_mode & stat.S_ISVTX and entry.st_uid in trusted
         if parent.st_uid not in trusted or (is_shared and not is_protected):

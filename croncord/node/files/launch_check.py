@@ -119,7 +119,8 @@ class LaunchCheck:
 
     async def _report(self, job: Job, changes: tuple[ChangedFiles, ...]) -> None:
         log.info("a file of job %s is no longer as it was found, so its run waits again", job.name)
-        name, at = self._name, self._leader_now()
+        name = self._name
+        at = self._leader_now()
         try:
             await self._replica.propose(
                 ReportChangedFiles(at=at, by=f"node:{name}", node=name, changes=changes)
@@ -140,7 +141,8 @@ def _changed_positions(job: Job, run: Run, listings: dict[str, Listing]) -> Iter
 def _holds(run: Run, condition: Condition, rule: WaitCondition, listing: Listing) -> bool:
     if not listing.files:
         return bool(run.attempts) and listing.status == "missing"  # an attempt has moved it away
-    file, found = listing.files[0], condition.found
+    file = listing.files[0]
+    found = condition.found
     if not file.is_readable or file.size < rule.min_bytes:
         return False
     if not rule.steady_seconds and not rule.new:  # the job accepts a file that keeps changing

@@ -45,7 +45,8 @@ class _Scanner:
         self.task.add_done_callback(self._answer_the_rest)
 
     def check(self, watch: JobWatch) -> _Answer:
-        number, answer = next(self._numbers), self.task.get_loop().create_future()
+        number = next(self._numbers)
+        answer = self.task.get_loop().create_future()
         self._unanswered[number] = watch, answer
         self._unsent.append((number, watch))
         self._has_unsent.set()

@@ -138,7 +138,8 @@ class _Scan:
 
     def _paths(self, pattern: str) -> list[str]:
         start = directory_of(pattern.partition("*")[0])
-        paths, entries = [start], start.count("/")
+        paths = [start]
+        entries = start.count("/")
         for part in pattern[len(start) + 1 :].split("/"):
             found: list[str] = []
             for directory in paths:

@@ -101,7 +101,8 @@ class FileWatcher:
     def update(self, watches: Sequence[JobWatch]) -> None:
         """Replace the watches. New and changed ones are checked at once."""
         self._watches = {_key(it): it for it in watches}
-        self._summary, self._has_new_watches = None, True
+        self._summary = None
+        self._has_new_watches = True
         self._has_work.set()
 
     async def receive(self, watches: Sequence[JobWatch]) -> None:
@@ -166,7 +167,8 @@ class FileWatcher:
                     self._start(progress)
 
     def _start(self, progress: _Progress) -> None:
-        progress.round, began = None, self._clock.monotonic()
+        progress.round = None
+        began = self._clock.monotonic()
         check = asyncio.ensure_future(self._check(progress.watch))
         check.add_done_callback(partial(self._note_answer, progress))
         self._started[progress] = _Started(progress.watch, began, check)
@@ -185,7 +187,8 @@ class FileWatcher:
                 continue
             statuses = self._evaluate(watch, check.result(), began, now)
             if statuses != progress.statuses:
-                progress.statuses, self._summary = statuses, None
+                progress.statuses = statuses
+                self._summary = None
             if _key(watch) not in self._watches:
                 del self._progress[_key(watch)]
             elif progress.watch is not watch:
@@ -270,7 +273,8 @@ class FileWatcher:
 
     async def _report(self) -> None:
         findings = tuple(map(self._findings.pop, list(islice(self._findings, FINDINGS_MAX))))
-        name, at = self._name, self._clock.now() - timedelta(milliseconds=self._offset())
+        name = self._name
+        at = self._clock.now() - timedelta(milliseconds=self._offset())
         try:
             await self._replica.propose(
                 ReportFiles(at=at, by=f"node:{name}", node=name, findings=findings)

@@ -64,7 +64,8 @@ class Boots:
 
 def off_periods(recorded: Iterable[Boot], booted_at: int) -> OffPeriods:
     """Return the times before the current boot that no recorded boot covers."""
-    periods, up_until = [], 0
+    periods = []
+    up_until = 0
     for first, last in sorted([*recorded, (booted_at, booted_at)]):
         if up_until < first <= booted_at:
             periods.append((up_until, first))

@@ -82,8 +82,10 @@ class OwnProcess:
 
     def metric_families(self) -> Iterable[Family]:
         with self._process.oneshot():
-            spent, memory = self._process.cpu_times(), self._process.memory_info()
-            began, threads = self._process.create_time(), self._process.num_threads()
+            spent = self._process.cpu_times()
+            memory = self._process.memory_info()
+            began = self._process.create_time()
+            threads = self._process.num_threads()
         descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         return (
             counter(

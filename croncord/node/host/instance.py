@@ -48,7 +48,8 @@ class DuplicateMark:
         self.is_for_join = self.is_set and self._path.read_bytes() == JOINING
 
     def update(self, is_refused: bool) -> None:  # noqa: FBT001  a callback
-        self.is_set, self.is_for_join = is_refused, False
+        self.is_set = is_refused
+        self.is_for_join = False
         try:
             if not is_refused:
                 self._path.unlink(missing_ok=True)

@@ -110,7 +110,8 @@ class _LineRate:
 
     def count(self, microseconds: int) -> None:
         if microseconds > self._ends_at:
-            self.lines, self._ends_at = 0, microseconds + _RATE_INTERVAL_MICROSECONDS
+            self.lines = 0
+            self._ends_at = microseconds + _RATE_INTERVAL_MICROSECONDS
         self.lines += 1
 
     @property
@@ -216,7 +217,8 @@ class Journal:
             self.last_remark = message
 
     def _is_own(self, entry: Mapping[str, Any]) -> bool:
-        service, stream = self._service, entry.get("_STREAM_ID", "")
+        service = self._service
+        stream = entry.get("_STREAM_ID", "")
         unit: str = entry.get("_SYSTEMD_UNIT") or self._stream_units.get(stream, "")
         if unit:
             self._stream_units[stream] = unit
@@ -390,7 +392,9 @@ class _Run:
         self, before: UnitState, starter: subprocess.Popen[str], journal: Journal
     ) -> UnitState:
         """Return the state in which the run ends. Stop the service if the run is killed."""
-        own, is_stopping, has_answer = "", False, False
+        own = ""
+        is_stopping = False
+        has_answer = False
         states = self._states()
         while True:
             state = next(states)
@@ -412,7 +416,8 @@ class _Run:
                     return state
             # The state that ends the run must be newer than the answer to the start.
             if not has_answer and starter.poll() is not None:
-                has_answer, states = True, self._states()
+                has_answer = True
+                states = self._states()
 
     def _stop(self) -> None:
         _log(f"stopping {self._unit}; it gets SIGKILL when the run's grace period ends")

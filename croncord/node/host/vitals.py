@@ -58,7 +58,8 @@ class VitalsProbe:
         """
         self._mount_wait = mount_wait
         self._unit_fault = unit_fault
-        self._unrecorded, self._unrecorded_until = 0, 0.0
+        self._unrecorded = 0
+        self._unrecorded_until = 0.0
         self._checks = checks
         self._counts = counts
         self._clock_offset_ms = clock_offset_ms

@@ -50,7 +50,8 @@ class ClockWatch:
         """Poll the nodes that are due, and compare the clocks."""
         status = self._replica.status()
         others = {*status.members, status.leader or self._name} - {self._name}
-        now, in_question = self._clock.machine.boottime(), self._clock.is_overruled
+        now = self._clock.machine.boottime()
+        in_question = self._clock.is_overruled
         due = [
             name
             for name in sorted(others)

@@ -71,7 +71,8 @@ class NodeReports:
 
     def record_heartbeats(self, unchanged: Mapping[str, datetime]) -> list[str]:
         """Record that the vitals from these times still hold; return the nodes with other vitals."""
-        now, unknown = self._clock.monotonic(), []
+        now = self._clock.monotonic()
+        unknown = []
         for name, at in unchanged.items():
             if name in self._latest and self._latest[name][1].vitals.at == at:
                 self._note_heartbeat(name, now)
@@ -144,7 +145,8 @@ class NodeReports:
 
     def changes(self, cursor: Cursor, term: int, unknown: list[str]) -> TableChanges:
         """Return the leader's response to a member that has the table up to `cursor`."""
-        now, revisions = self._clock.monotonic(), self._revisions
+        now = self._clock.monotonic()
+        revisions = self._revisions
         known = cursor[1] if cursor[0] == term else 0
         changed = list(takewhile(lambda name: revisions[name] > known, reversed(revisions)))
         page = first_page(self._latest[name][1] for name in reversed(changed))

@@ -126,7 +126,8 @@ class Reporter:
 
     def _can_omit(self) -> bool:
         """Check that nothing has happened since the previous report, and nothing waits for the next."""
-        status, state = self._replica.status(), self._replica.state
+        status = self._replica.status()
+        state = self._replica.state
         if status.applied_index != self._reported_index or status.leader != self._last_leader:
             return False
         # A worker's reports travel with those of its member.
@@ -206,7 +207,8 @@ class Reporter:
             )
             changes = unpack(await peers.sync_table(url, pack(report)), TableChanges)
             self._reports.apply(changes.reports, changes.ages_ms)
-            self._cursor, unchanged = changes.cursor, {}
+            self._cursor = changes.cursor
+            unchanged = {}
             if unknown := set(changes.unknown):
                 unsent += [it for it in vitals.workers if it.name in unknown]
             if not unsent and not changes.has_more:

@@ -238,7 +238,8 @@ class _Packer:
             raise _LeftOut(
                 f"total artifact size would exceed {self._bytes_max} bytes (limits.files_bytes)"
             )
-        digest, size = hashlib.sha256(), 0
+        digest = hashlib.sha256()
+        size = 0
         # Ignore data appended from now on.
         while piece := os.read(source, min(_STORED_AT_ONCE, file_stat.st_size - size)):
             digest.update(piece)
@@ -259,7 +260,8 @@ def _pack(directory: Path, order: Order) -> dict[str, Any]:
     with_content: list[LeftOutFile] = []
     without_content: list[LeftOutFile] = []
     count = 0
-    files, bytes_max = order["files"], order["files_bytes"]
+    files = order["files"]
+    bytes_max = order["files_bytes"]
     assert files is not None
     assert bytes_max is not None
     top = os.open(files, _OPEN | os.O_DIRECTORY)

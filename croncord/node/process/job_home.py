@@ -168,7 +168,8 @@ class JobHome:
 
     def _move(self, name: str, owner: tuple[int, int]) -> None:
         """Swap an entry and its link. Also completes a swap that was interrupted."""
-        old, new = self._data_dir / name, self._home / name
+        old = self._data_dir / name
+        new = self._home / name
         if _is_link(new, self._data_dir):
             new.unlink()
         if not os.path.lexists(new) and not old.is_symlink():

@@ -248,7 +248,8 @@ def write(draft: Draft) -> None:
 
 
 def _write_outside(draft: Draft) -> None:
-    homes, account = draft.homes, draft.account
+    homes = draft.homes
+    account = draft.account
     if homes.script:
         _place_script(homes.script, account, draft.script)
         os.chown(homes.script, account.uid, account.gid)
@@ -258,7 +259,8 @@ def _write_outside(draft: Draft) -> None:
 
 
 def _write_directory(draft: Draft) -> None:
-    request, account = draft.request, draft.account
+    request = draft.request
+    account = draft.account
     here = _fresh(posixpath.dirname(draft.directory), request.key)
     _write(f"{here}/{rundir.ORDER}", json.dumps(draft.order).encode(), 0o600)
     if request.secrets:

@@ -97,7 +97,9 @@ class Launcher:
         only after this context exits or this process dies. Await the result even if the write
         failed.
         """
-        compiled, code, latch = self._compiled, self._code, next(self._latches)
+        compiled = self._compiled
+        code = self._code
+        latch = next(self._latches)
         if not plan or compiled is None or code is None or compiled.has_given_up:
             yield None
             return

@@ -56,9 +56,11 @@ async def conclude(
     started_ms = (rundir.read_json(str(directory), rundir.MAIN) or {}).get("started_ms")
     order = read_order(str(directory))
     has_rebooted = (meta or {}).get("boot") != boot_id()
-    outcome, detail = "runner_killed", "the run's supervisor process was killed"
+    outcome = "runner_killed"
+    detail = "the run's supervisor process was killed"
     if has_rebooted:
-        outcome, detail = "lost", "the host rebooted during the run"
+        outcome = "lost"
+        detail = "the host rebooted during the run"
     elif errors := _shim_errors(directory):
         log.error("the supervisor process (shim) of run %s reported: %r", key.run_id, errors)
         detail += " or crashed (see the node's log)"

@@ -19,7 +19,8 @@ def with_shutdown(
     result: Result, *, terminated_for: str, is_host_stopping: bool, has_rebooted: bool
 ) -> Result:
     """`terminated_for` says why the daemon has terminated the script; empty if it has not."""
-    outcome, sender = result["outcome"], result.get("sigterm_from")
+    outcome = result["outcome"]
+    sender = result.get("sigterm_from")
     if outcome == "lost" and sender == _INIT_PID:
         terminated_for = _HOST_STOPPED
     if terminated_for and outcome in ("killed", "lost"):

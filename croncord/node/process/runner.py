@@ -72,7 +72,8 @@ class _LocalKeys(Collection[LogKey]):
     """A view, so that a lookup does not list thousands of directories."""
 
     def __init__(self, in_memory: Collection[LogKey], ended: EndedAttempts) -> None:
-        self._in_memory, self._ended = in_memory, ended
+        self._in_memory = in_memory
+        self._ended = ended
 
     def __contains__(self, key: object) -> bool:
         return isinstance(key, LogKey) and (key in self._in_memory or key in self._ended)
@@ -219,7 +220,8 @@ class ProcessRunner:
     async def _launch(self, request: LaunchRequest, directory: Path | None) -> None:
         attempt = self._attempts.get(request.key)
         if attempt is None:
-            supervision, launched = self._supervision(request.key, directory), asyncio.Event()
+            supervision = self._supervision(request.key, directory)
+            launched = asyncio.Event()
             self._note_user(request.user)
             lifecycle = self._run(request, supervision, launched)
             attempt = self._admit(supervision, lifecycle, request.job_id, launched)

@@ -225,7 +225,8 @@ class Supervision:
 
     async def deliver(self, conclusion: Conclusion) -> ProcessEnd:
         """Do the rest of `supervise`."""
-        end, self._result = conclusion.end, conclusion.result
+        end = conclusion.end
+        self._result = conclusion.result
         self.order = cast("Order", {"prepared_ms": conclusion.prepared_ms})
         note = ""
         try:
@@ -348,7 +349,8 @@ class Supervision:
     ) -> tuple[Messages, dict[str, str]]:
         """Return the messages and the unmasked outputs. The shim's record overrides the log."""
         if not is_log_read:  # the store rejected the log, so reading stopped early
-            self._messages, self._log_end = MessageReader(), LogEnd()
+            self._messages = MessageReader()
+            self._log_end = LogEnd()
             await self._replay(spool, sys.maxsize)
         messages = self._messages.end()
         if record := rundir.read_json(str(self.directory), rundir.OUTPUTS):
@@ -394,7 +396,8 @@ class Supervision:
             try:
                 await self._store_log(spool)
             except OutputBehind:
-                self._messages, self._log_end = MessageReader(), LogEnd()
+                self._messages = MessageReader()
+                self._log_end = LogEnd()
             else:
                 return
 
@@ -493,7 +496,8 @@ def process_end(
     key: LogKey, result: dict[str, Any], note: str = "", messages: Messages = _NO_MESSAGES
 ) -> ProcessEnd:
     """Convert a shim's result to a `ProcessEnd`."""
-    started_ms, signalled_ms = result["started_ms"], result["signalled_ms"]
+    started_ms = result["started_ms"]
+    signalled_ms = result["signalled_ms"]
     unseen = result.get("unseen", "")  # shims of older releases omit the key
     notes = (_survivors_note(result), result["detail"], unseen, note)
     return ProcessEnd(

@@ -74,7 +74,8 @@ class VaultClient:
         """Return a text value as it is, and any other value as JSON. Raises StoreError."""
         self._leases.open(holder)
         # One request per path, so that a user name and its password belong together.
-        reads, path = self._reads.setdefault(holder, {}), reference.path
+        reads = self._reads.setdefault(holder, {})
+        path = reference.path
         if path not in reads:
             reads[path] = self._requests.start(self._read_path(path, holder))
         return value_of(await asyncio.shield(reads[path]), reference)

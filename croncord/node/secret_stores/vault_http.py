@@ -93,7 +93,8 @@ async def retried(send: Callable[[], Awaitable[Response]]) -> Response:
 
     These are connection errors and the statuses in `_TEMPORARY`. `Retry-After` is honored.
     """
-    give_up_at, pause = time.monotonic() + RETRY_SECONDS, _FIRST_PAUSE_SECONDS
+    give_up_at = time.monotonic() + RETRY_SECONDS
+    pause = _FIRST_PAUSE_SECONDS
     while True:
         seconds = random.uniform(pause / 2, pause)  # noqa: S311  # spreads a burst
         try:

@@ -160,7 +160,8 @@ class VaultLeases:
         """Return the problem; empty if there is none."""
         if lease.loss or not lease.life.is_renewable:
             return ""
-        life, had_obstacle = lease.life, bool(lease.life.obstacle)
+        life = lease.life
+        had_obstacle = bool(lease.life.obstacle)
         try:
             response = await self._request(lease, "renew", increment=life.seconds)
             if "lease not found" in response.cause or "lease expired" in response.cause:
@@ -205,7 +206,8 @@ class VaultLeases:
             pause = min(2 * pause, _RETRY_SECONDS_MAX)
 
     async def _request(self, lease: Lease, action: str, **fields: object) -> Response:
-        path, body = f"sys/leases/{action}", {"lease_id": lease.id, **fields}
+        path = f"sys/leases/{action}"
+        body = {"lease_id": lease.id, **fields}
         token = self._state.tokens[lease.token]
         async with self._tokens.request(path, body, preferred=token) as (response, _):
             if response.status == HTTPStatus.FORBIDDEN:
@@ -215,7 +217,8 @@ class VaultLeases:
     def _note_loss(self, lease: Lease) -> None:
         if lease.loss:
             return
-        token, now = self._state.tokens[lease.token], time.time()
+        token = self._state.tokens[lease.token]
+        now = time.time()
         if lease.life.expires_at <= min(now + 1, token.life.expires_at):
             cause = f"it {lease.life.obstacle or 'was not renewed in time'}"
         elif token.life.expires_at <= now + 1:

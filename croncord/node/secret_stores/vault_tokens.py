@@ -285,7 +285,8 @@ class VaultTokens:
                 token.life.seconds = found.period or found.creation_ttl
                 token.uses = max(0, found.num_uses) if found.num_uses else None
             token.is_endless = bool(found.period) and not found.explicit_max_ttl
-            token.was_looked_up, token.is_invalid = True, False
+            token.was_looked_up = True
+            token.is_invalid = False
             self._keep_renewed(token)
         return response
 
@@ -323,7 +324,8 @@ class VaultTokens:
         try:
             response = await self._send(token, "auth/token/renew-self", body)
         except StoreError as error:
-            cause, is_final = error.message, False
+            cause = error.message
+            is_final = False
         else:
             if not response.is_temporary:
                 token.spend()
@@ -331,7 +333,8 @@ class VaultTokens:
                 token.life.extend(renewed.auth.lease_duration)
                 await self._state.save_or_warn()
                 return True
-            cause, is_final = response.cause, not response.is_temporary
+            cause = response.cause
+            is_final = not response.is_temporary
         if not token.life.obstacle and not token.is_invalid:
             log.warning("cannot renew the node's Vault token: %s", cause)
             token.life.obstacle = f"could not be renewed ({cause})"

@@ -185,10 +185,12 @@ class Cgroup:
             _write(place, "memory.max", limit)
             # Kill the whole cgroup on OOM: a script that lost a child would produce wrong results.
             _write(place, "memory.oom.group", 1)
-            swap, none = "memory.swap.max", 0
+            swap = "memory.swap.max"
+            none = 0
         else:
             _write(place, "memory.limit_in_bytes", limit)
-            swap, none = "memory.memsw.limit_in_bytes", limit
+            swap = "memory.memsw.limit_in_bytes"
+            none = limit
         with contextlib.suppress(OSError):  # the kernel has no swap accounting
             _write(place, swap, none)
 

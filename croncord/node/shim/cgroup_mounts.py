@@ -24,7 +24,8 @@ class Hierarchy(NamedTuple):
 def hierarchies(proc: str = "/proc/self") -> list[Hierarchy]:
     """Return the mounted cgroup hierarchies and this process's position in each."""
     try:
-        mounts, lines = _lines(f"{proc}/mountinfo"), _lines(f"{proc}/cgroup")
+        mounts = _lines(f"{proc}/mountinfo")
+        lines = _lines(f"{proc}/cgroup")
     except OSError:  # a host without cgroups
         return []
     owns = [line.split(":", 2)[1:] for line in lines]

@@ -39,7 +39,10 @@ session required pam_env.so
 session optional pam_env.so envfile=/etc/default/locale
 session required pam_limits.so
 """
-_SILENT, _ESTABLISH, _DELETE, _REINITIALIZE = 0x8000, 2, 4, 8
+_SILENT = 0x8000
+_ESTABLISH = 2
+_DELETE = 4
+_REINITIALIZE = 8
 _TTY = 3
 _CONVERSATION_ERROR = 19
 _Converse = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_int, *[ctypes.c_void_p] * 3)
@@ -50,7 +53,8 @@ class CronSession:
 
     def __init__(self, order: Order) -> None:
         os.umask(UMASK)
-        kind, daemon = order["run_like"], _inherit_from_daemon()
+        kind = order["run_like"]
+        daemon = _inherit_from_daemon()
         self._login = LoginSession()
         self._pam = None if kind == "cronie_without_pam" else _Pam(kind, order["user"])
         self._passed_on = {} if kind == "cron" else _variables_of_cronie(daemon)
@@ -89,7 +93,8 @@ class CronSession:
 def _inherit_from_daemon() -> int | None:
     """Take over the limits, priority and umask of cron's daemon. Return its PID, if it runs."""
     for number in filter(str.isdigit, (_text(it).strip() for it in _PID_FILES)):
-        pid, status = int(number), _text(f"/proc/{number}/status")
+        pid = int(number)
+        status = _text(f"/proc/{number}/status")
         found = re.match(r"Name:\tcrond?\nUmask:\t(\d+)\n.*?\nUid:\t0\t", status, re.DOTALL)
         if found is None:
             continue

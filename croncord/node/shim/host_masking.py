@@ -42,7 +42,8 @@ class WordMask:
                 parts += [data[at : found.start()], STARS]
                 at = found.end()
         open_at = max(open_at, at)
-        self._before, self._held = data[:open_at][-WORD_CONTEXT:], data[open_at:]
+        self._before = data[:open_at][-WORD_CONTEXT:]
+        self._held = data[open_at:]
         return b"".join([*parts, data[at:open_at]])
 
     def _open_at(self, data: bytes, start: int) -> int:

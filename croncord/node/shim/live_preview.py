@@ -36,7 +36,8 @@ class LogPreviews:
     def note(self, data: bytes, now: float) -> None:
         """Record printed data that is held back."""
         if self._began is None:
-            self._began, self._due = now, now + PAUSE_SECONDS
+            self._began = now
+            self._due = now + PAUSE_SECONDS
         self._newest = (self._newest + data[-PREVIEW_TAIL_BYTES:])[-PREVIEW_TAIL_BYTES:]
         self._bytes += len(data)
 

@@ -78,7 +78,8 @@ def _hold_place(order: Order, script_end: int) -> NoReturn:
     # A SIGTERM was held back until now, so that a script keeps its session while the node waits.
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
-    marks, group = marks_of(order["run_id"], order["attempt"]), group_of(order)
+    marks = marks_of(order["run_id"], order["attempt"])
+    group = group_of(order)
     while left := list(find_processes(marks, group=group)):
         while any(is_running(it.pid, it.started) for it in left):
             time.sleep(_LOOK_SECONDS)

@@ -123,9 +123,11 @@ class OutputRecorder:
         """Return the record, or None if the stored log gives the same result."""
         for stream, mask in self._secret_masks.items():
             self._masked.feed(stream, mask.end())
-        raw, masked = self._raw.end(), self._masked.end()
+        raw = self._raw.end()
+        masked = self._masked.end()
         outputs, changed, rejected = self._compare(raw, masked)
-        items, warnings = self._raw.items, self._masked.warnings
+        items = self._raw.items
+        warnings = self._masked.warnings
         if not items.error and items.values != self._masked.items.values:
             items.reject("an item contains a secret")
         if self._has_credential([*raw.values.values(), *items.values]):
@@ -200,7 +202,8 @@ def _external_secrets_in(
     found: dict[str, str] = {}
     for secret, text in external.items():
         # A first line that is too short to be masked alone can still end an output.
-        mask, first_line = Mask([text]), text.strip().partition("\n")[0].strip()
+        mask = Mask([text])
+        first_line = text.strip().partition("\n")[0].strip()
         for shown, values in changed.items():
             lines = (f"::output {name}={value}" for name, value in values.items())
             if any(mask.find(line) or line.endswith(first_line) for line in lines):

@@ -110,7 +110,8 @@ def read_json(directory: str, name: str) -> dict[str, Any] | None:
 
 def take_secrets(directory: str) -> tuple[dict[str, str], list[str]]:
     """Return the secret variables and all values to mask, and remove them from the disk."""
-    secrets, masked = _take_json(directory, SECRETS), _take_json(directory, MASKED)
+    secrets = _take_json(directory, SECRETS)
+    masked = _take_json(directory, MASKED)
     return masked.get("variables", {}) | secrets, [*secrets.values(), *masked.get("values", ())]
 
 

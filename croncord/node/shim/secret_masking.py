@@ -80,7 +80,8 @@ class Mask:
         """Like `_mask_bytes`, but skip escape sequences. Those in a secret follow its stars."""
         whole = data if is_last else without_open_end(data)
         pieces = SEQUENCE.split(whole)
-        texts, sequences = pieces[::2], pieces[1::2]
+        texts = pieces[::2]
+        sequences = pieces[1::2]
         text = b"".join(texts)
         spans, open_at = self._scan(text, is_last=is_last)
         ends = list(accumulate(map(len, texts[:-1])))

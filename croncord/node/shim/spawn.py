@@ -155,7 +155,8 @@ def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
     temporarily. It may already be in the cgroup.
     """
     must_leave_group = group is not None and not group.is_inside
-    stage, note = "group", ""
+    stage = "group"
+    note = ""
     own = os.open(".", os.O_RDONLY | os.O_DIRECTORY)
     try:
         if group is not None:

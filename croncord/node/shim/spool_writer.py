@@ -185,7 +185,8 @@ class SpoolWriter:
             frame = encode_gap(self._unmarked, self._milliseconds, self._cause) + frame
         if not self._append(frame):
             return False
-        self._unmarked, self._cause = 0, ""
+        self._unmarked = 0
+        self._cause = ""
         return True
 
     def _write_preview(self, text: bytes) -> bool:

@@ -179,7 +179,8 @@ class Shim:
             with script_oom_score():
                 launched = self._launch() if self._ending is None else None
         except LaunchError as error:
-            self._outcome, self._notes = "start_failed", [str(error)]
+            self._outcome = "start_failed"
+            self._notes = [str(error)]
             launched = None
         if launched is None:
             self._has_children = False
@@ -197,11 +198,13 @@ class Shim:
         self._group = group_of(self._order, is_inside=self._is_inside)
         self._gauge = Gauge(None, None, self._group)
         self._main = handoff["main"]
-        self._started, self._started_ms = handoff["started"], handoff["started_ms"]
+        self._started = handoff["started"]
+        self._started_ms = handoff["started_ms"]
         self._cpu_seconds = handoff["cpu_seconds"]
         self._max_rss_bytes = max(handoff["max_rss_bytes"], handoff["peak_bytes"])
         if handoff["has_ended"]:
-            self._status, self._ended = handoff["status"], handoff["ended"]
+            self._status = handoff["status"]
+            self._ended = handoff["ended"]
         self._capture.go_on(handoff)
         for listener, is_notified, is_owed in handoff["listeners"]:
             connected = socket.socket(fileno=listener)

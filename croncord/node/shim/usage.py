@@ -116,7 +116,8 @@ class Gauge:
         """Return the limit that the kernel enforced, or "". The node's own memory is one."""
         if self._group is None:
             return ""
-        has_memory, has_processes = self._memory_bytes is not None, self._processes is not None
+        has_memory = self._memory_bytes is not None
+        has_processes = self._processes is not None
         broken = self._group.broken(memory=has_memory, processes=has_processes)
         if broken == "limit_memory":
             self.detail = (

@@ -102,7 +102,8 @@ class Attachment:
         URLs by name when they change. `on_dismissed` is called when this worker is removed.
         `ask_host` answers the data of an `AskHost`.
         """
-        self._name, self._disk = greeting.name, greeting.disk
+        self._name = greeting.name
+        self._disk = greeting.disk
         self._greeting = msgspec.structs.replace(greeting, knows_ask_host=ask_host is not None)
         self._ask_host = ask_host
         self._credentials = credentials
@@ -338,7 +339,8 @@ class Attachment:
         while not link.is_closed:
             next_at = self._clock.monotonic() + PERIOD_SECONDS
             report = Report(vitals=measure(self._state.load_of(self._name), 0))
-            asked_at, clock_ms = self._clock.monotonic(), milliseconds(self._clock.now())
+            asked_at = self._clock.monotonic()
+            clock_ms = milliseconds(self._clock.now())
             try:
                 leader_ms = await link.ask(report, int, seconds=REPORT_SECONDS)
             except CronCordError as error:
@@ -356,7 +358,8 @@ class Attachment:
         self._connected.clear()
         self.on_file_watches(())
         is_rotated = credential != self._credentials.secret
-        self.link, self._previous_url = None, "" if is_rotated else link.url
+        self.link = None
+        self._previous_url = "" if is_rotated else link.url
 
     async def _rotate_key(self, link: MemberLink) -> None:
         """Ask for the next key until the member issues one, then store it and reconnect with it."""

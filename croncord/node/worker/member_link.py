@@ -133,7 +133,8 @@ class MemberLink:
         try:
             while True:
                 length = length_of(await self._reader.read(4))
-                code, body = await self._reader.read(CODE_BYTES), await self._reader.read(length)
+                code = await self._reader.read(CODE_BYTES)
+                body = await self._reader.read(length)
                 self._incoming.check(code, body)
                 received = _decode_message(body)
                 if not isinstance(received, Answer):
@@ -174,7 +175,8 @@ async def connect(
     `secret` is the worker key that `claim` names, or else the cluster secret. Raises CronCordError:
     Unreachable, Revoked, or the error with which the member rejects the worker.
     """
-    url, nonce = route.url, secrets.token_urlsafe(16)
+    url = route.url
+    nonce = secrets.token_urlsafe(16)
     headers = PeerSigner(secret).headers(
         "POST", url, f"/{PATH}", body=b"", now_ms=now_ms, nonce=nonce
     )
@@ -221,7 +223,8 @@ async def connect(
 
 async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     place = urlsplit(route.url)
-    host, port = place.hostname, place.port or _PORTS[place.scheme]
+    host = place.hostname
+    port = place.port or _PORTS[place.scheme]
     tls = route.tls or (True if place.scheme == "https" else None)
     connect = partial(
         asyncio.open_connection,

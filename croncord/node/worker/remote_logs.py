@@ -253,7 +253,8 @@ class RemoteLogs:
     async def _ask(self, key: LogKey, upload: _Upload, question: WorkerRequest, kind: type[T]) -> T:
         while True:
             if upload.link is None or upload.link.is_closed:
-                had, needed_room = upload.end, upload.needs_room
+                had = upload.end
+                needed_room = upload.needs_room
                 await self._begin(key, upload)
                 if upload.end < had or upload.needs_room != needed_room:
                     raise OutputBehind
@@ -307,7 +308,8 @@ class RemoteLogs:
 
     def _member_urls(self, key: LogKey) -> list[str]:
         """Return the URLs of the log's replicas, then those of all other members."""
-        state, members = self._attachment.state, self._attachment.members
+        state = self._attachment.state
+        members = self._attachment.members
         number = key.attempt - FILES_FROM if key.is_files else key.attempt
         run = state.open_runs.get(key.run_id) or state.lost.get(key.run_id)
         replicas: Sequence[str] = ()

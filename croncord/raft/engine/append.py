@@ -101,7 +101,8 @@ class Append(PySyncObjBase):
             now = self.now()
             is_known = answer["success"] and answer == self._last_ack and now < self._repeat_at
             if answer["term"] == self.term and not is_known:
-                self._last_ack, self._repeat_at = answer, now + self.conf.appendEntriesPeriod / 2
+                self._last_ack = answer
+                self._repeat_at = now + self.conf.appendEntriesPeriod / 2
                 self.send(node, answer)
 
     def on_append(self, node: Node, message: Message) -> None:
@@ -135,7 +136,8 @@ class Append(PySyncObjBase):
         if previous <= self.commit_index:
             raise self._contradiction(previous)
         first = self.log.first_index
-        term, index = self.log[previous - first][2], previous
+        term = self.log[previous - first][2]
+        index = previous
         floor = max(self.commit_index + 1, first)
         while index > floor and self.log[index - 1 - first][2] == term:
             index -= 1

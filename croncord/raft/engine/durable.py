@@ -55,7 +55,8 @@ class Durable(Replicate, Append):
         self._wait_for(lambda: enter(term, vote), may_send=False)
 
     def _wait_for(self, write: Callable[[], None], *, may_send: bool) -> None:
-        self._sync_began, self._may_send = self.now(), may_send
+        self._sync_began = self.now()
+        self._may_send = may_send
         self.turn.release()
         self.turn_released.set()
         try:

@@ -140,7 +140,8 @@ class Histories(Removal):
             leader.id,
         )
         self.superseded_by = leader
-        self.role, self.leader = FOLLOWER, None
+        self.role = FOLLOWER
+        self.leader = None
         self.leader_changed()
 
     def may_campaign(self) -> bool:

@@ -40,7 +40,8 @@ class Idle(Stalls):
         )
         progress = (self.term, self.log.last_index, self.applied_index)
         if progress != self._progress:
-            self._progress, self._busy_at = progress, now
+            self._progress = progress
+            self._busy_at = now
         is_quiet = now - self._busy_at >= IDLE_AFTER_SECONDS
         if not is_quiet or not self._is_at_rest(now - OVERDUE * interval):
             return BUSY_WAIT_SECONDS

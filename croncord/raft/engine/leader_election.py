@@ -134,7 +134,8 @@ class Votes(PySyncObjBase):
     def _on_request_vote(self, node: Node, message: Message) -> None:
         if not self.may_vote(message):
             return
-        term, transfer = message["term"], message["transfer"]
+        term = message["term"]
+        transfer = message["transfer"]
         is_newer = term > self.term
         if is_newer and self.leader_is_heard() and self.role != LEADER and not transfer:
             return

@@ -37,7 +37,8 @@ class CommitDelivery(PySyncObjBase):
 
     def hand_over(self) -> bool:
         """Deliver committed entries, a limited number per tick to keep heartbeats on time."""
-        applied, commit = self.applied_index, self.commit_index
+        applied = self.applied_index
+        commit = self.commit_index
         if commit <= applied:
             return False
         first = self.log.first_index
@@ -158,7 +159,8 @@ class Proposals(CommitDelivery):
             self._forward(leader)
 
     def _append_own(self, proposal: Proposal) -> None:
-        after, sequel = self.log.last_index, proposal.sequel
+        after = self.log.last_index
+        sequel = proposal.sequel
         self._append_command(proposal.entry, sequel)
         if sequel is not None and self.log.last_index > after + 1:
             self.errand = TargetedEntries(sequel.node, after, self.log.last_index)
@@ -195,7 +197,8 @@ class Proposals(CommitDelivery):
             size += len(proposal.entry)
             if size >= FORWARD_BYTES:
                 self.send(leader, {"type": "propose", "entries": batch})
-                batch, size = [], 0
+                batch = []
+                size = 0
         if batch:
             self.send(leader, {"type": "propose", "entries": batch})
 

@@ -381,7 +381,9 @@ class HookedPoller:
     """Wraps pysyncobj's poller with hooks that run before and after each poll."""
 
     def __init__(self, poller: Any, before: Callable[[], bool], after: Callable[[], None]) -> None:
-        self._poller, self._before, self._after = poller, before, after
+        self._poller = poller
+        self._before = before
+        self._after = after
 
     def subscribe(self, descriptor: int, callback: Any, events: int) -> None:
         self._poller.subscribe(descriptor, callback, events)

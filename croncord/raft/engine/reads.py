@@ -87,7 +87,8 @@ class Reads(Replicate):
 
     def _fail_reads(self) -> None:
         failed = self._unprobed + [request[2:] for request in self._probing]
-        self._unprobed, self._probing = [], []
+        self._unprobed = []
+        self._probing = []
         for _needed, answer in failed:
             answer(None)
 

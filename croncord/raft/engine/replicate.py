@@ -135,7 +135,8 @@ class Replicate(PySyncObjBase):
                 return
 
     def _append_message(self, following: int) -> Message:
-        entries, limit = self.log.entries, self.conf.appendEntriesBatchSizeBytes
+        entries = self.log.entries
+        limit = self.conf.appendEntriesBatchSizeBytes
         start = end = following - entries[0][1]
         size = 0
         while end < len(entries) and size < limit:

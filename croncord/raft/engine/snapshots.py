@@ -91,7 +91,8 @@ class Snapshots(Replicate, Membership):
         Returns False if a snapshot is being written or verified, or if the index is no longer in
         the log.
         """
-        entry, before = self.log.at(index), self.log.at(index - 1)
+        entry = self.log.at(index)
+        before = self.log.at(index - 1)
         if entry is None or before is None or index < 2:
             return False
         if self.snapshots.is_writing or self.snapshots.is_verifying:
@@ -130,7 +131,8 @@ class Snapshots(Replicate, Membership):
                 return
             sending = self._sending[node] = _Sending(reader, self.now())
         if self.now() - sending.moved_at > STALLED_SECONDS:
-            sending.sent, sending.moved_at = sending.wanted, self.now()
+            sending.sent = sending.wanted
+            sending.moved_at = self.now()
             if sending.wanted >= sending.reader.size:
                 sending.sent = sending.wanted = (
                     0  # all bytes arrived, but the install confirmation was lost
@@ -178,7 +180,8 @@ class Snapshots(Replicate, Membership):
             return
         offset = min(message["offset"], sending.reader.size)
         if offset != sending.wanted:
-            sending.wanted, sending.moved_at = offset, self.now()
+            sending.wanted = offset
+            sending.moved_at = self.now()
         if message["gap"]:
             sending.sent = offset
         if node in self.next_index and self.next_index[node] > self.log.first_index:

@@ -60,10 +60,14 @@ class Connection:
         on_message: OnMessage,
         on_close: OnClose,
     ) -> None:
-        self._socket, self._stream = sock, stream
-        self._poller, self._handshake = poller, handshake
+        self._socket = sock
+        self._stream = stream
+        self._poller = poller
+        self._handshake = handshake
         self.is_client = is_client
-        self._on_open, self._on_message, self._on_close = on_open, on_message, on_close
+        self._on_open = on_open
+        self._on_message = on_message
+        self._on_close = on_close
         self._connecting = is_client
         self._theirs: Hello | None = None
         self.node: Node | None = None

@@ -112,7 +112,8 @@ class DuplicateGuard:
             waiting[hello.instance] = _Waiting(rival, now)
             return False
         if rival.reads != known.rival.reads and now - known.seen_at >= SIGN_INTERVAL_SECONDS:
-            known.rival, known.seen_at = rival, now
+            known.rival = rival
+            known.seen_at = now
             known.signs += 1
         return known.signs >= SIGNS_OF_LIFE
 

@@ -182,9 +182,11 @@ class Handshake:
     def _exchange_keys(self, theirs: Hello, data: bytes) -> None:
         transcript = hashlib.sha256()
         if self._is_client:
-            client_hello, server_hello = self.hello, data
+            client_hello = self.hello
+            server_hello = data
         else:
-            client_hello, server_hello = data, self.hello
+            client_hello = data
+            server_hello = self.hello
         for hello in client_hello, server_hello:
             transcript.update(struct.pack(">I", len(hello)) + hello)
         try:

@@ -51,7 +51,8 @@ class PlainStream:
     wants_to_send = False
 
     def __init__(self, sock: socket.socket) -> None:
-        self.recv, self.send = sock.recv, sock.send
+        self.recv = sock.recv
+        self.send = sock.send
 
     def push(self) -> None:
         """Do nothing, because a plain stream has no buffer."""
@@ -61,7 +62,8 @@ class EitherStream:
     """Server stream during a migration to TLS, which detects TLS from the first byte."""
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext) -> None:
-        self._socket, self._context = sock, context
+        self._socket = sock
+        self._context = context
         self._stream: Stream | None = None
 
     @property
@@ -108,7 +110,8 @@ class TlsStream:
 
     def __init__(self, sock: socket.socket, context: ssl.SSLContext, *, is_client: bool) -> None:
         self._socket = sock
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_client)
         self._ciphertext = b""
         self._is_client = is_client

@@ -76,7 +76,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         """`instance` identifies this process. Without it, copies of a node are not detected."""
         super().__init__(None, None, [])
         self.poller = createPoller("auto")
-        self._name, self._listen, self._secret = name, listen, secret
+        self._name = name
+        self._listen = listen
+        self._secret = secret
         self._accepted = accepted
         self._tls = tls
         self._without_tls: set[str] = set()

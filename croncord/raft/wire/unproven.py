@@ -22,7 +22,8 @@ class UnprovenCalls:
     def note(self, host: str, now: float) -> None:
         first_host, first_at, last_at = self._series or (host, now, now)
         if now - last_at > QUIET_SECONDS:
-            first_host, first_at = host, now
+            first_host = host
+            first_at = now
         self._series = (first_host, first_at, now)
 
     def persistent_host(self, now: float) -> str:

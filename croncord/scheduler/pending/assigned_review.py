@@ -40,7 +40,8 @@ def review_assigned(state: ClusterState, holds: Holds, now: datetime) -> None:
 
 def _reset_if_outdated(state: ClusterState, now: datetime) -> None:
     """Read the runs again if the notes have expired, or a job, a node or a calendar has changed."""
-    notes, calendars = state.queues.assigned, (state.calendars.digest, zone_revision(state))
+    notes = state.queues.assigned
+    calendars = (state.calendars.digest, zone_revision(state))
     basis = state.level, state.nodes.digest, state.definitions_stamp, calendars
     if basis == notes.basis and now <= notes.valid_until:
         return
@@ -72,7 +73,8 @@ def _scope_blocked_by(state: ClusterState, run: Run) -> tuple[str, str] | None:
 
 def _undisturbed_until(state: ClusterState, holds: Holds, run: Run) -> datetime | None:
     """Return until when the run needs no decision on a healthy node; None if it may need one now."""
-    job, node = state.jobs.get(run.job_id), state.nodes.get(run.node or "")
+    job = state.jobs.get(run.job_id)
+    node = state.nodes.get(run.node or "")
     if job is None or node is None:
         return None
     if run.is_node_of_group:  # a rollout is held if a node that it has changed goes down

@@ -200,7 +200,8 @@ class ConcurrencyPolicy:
             if is_scheduled(run) and (obstacle := self._obstacle_before(run, assigned)):
                 return without_node(obstacle)
             return Skip(Reason.REPLACED, "")
-        at, by = self._facts.now, self._facts.by
+        at = self._facts.now
+        by = self._facts.by
         for other in assigned:
             if other.has_node and other.kill is None and gates_of(other).overlap != "always_queue":
                 self.kills.append(

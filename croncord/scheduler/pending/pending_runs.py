@@ -107,7 +107,8 @@ class PendingRuns:
         self._end_grace_periods()
         self._expire_approvals()
         found: list[Command] = [*self._policy.kills]
-        at, term = self._facts.now, self._facts.term
+        at = self._facts.now
+        term = self._facts.term
         by = self._facts.by
         if self._begun:
             found.append(BeginLaterRuns(at=at, by=by, term=term, run_ids=tuple(self._begun)))
@@ -187,7 +188,8 @@ class PendingRuns:
         full = self._count_decisions() + self._limits.queued_batch
         for run in self._scan.runs(also=self._departures.queued_runs()):
             if self._count_decisions() >= full:
-                self._is_partial, self._locks.knows_all_waiters = True, False
+                self._is_partial = True
+                self._locks.knows_all_waiters = False
                 break
             self._start(run)
         for due_at, run_id in self._state.queues.not_due:
@@ -197,7 +199,8 @@ class PendingRuns:
 
     def _end_grace_periods(self) -> None:
         """End the every-node runs that have waited in vain for their node to restart."""
-        queued, runs = self._state.queued_by_target(), list[Run]()
+        queued = self._state.queued_by_target()
+        runs = list[Run]()
         for node in map(self._state.nodes.get, self._unreachable & queued.keys()):
             if node is None or node.up or node.ephemeral_seconds:
                 continue
@@ -269,7 +272,8 @@ class PendingRuns:
 
     def _is_allowed_now(self, run: Run) -> bool:
         """Skip a run whose turn has come at a time that the job's calendars or dates do not allow."""
-        gates, job = gates_of(run), self._state.jobs.get(run.job_id)
+        gates = gates_of(run)
+        job = self._state.jobs.get(run.job_id)
         if gates.calendar != "start_time" or run.attempt > 1 or job is None:
             return True
         try:

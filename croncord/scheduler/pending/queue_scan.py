@@ -124,7 +124,8 @@ class QueueScan:
         while opened or head is not None:
             if head is not None and (not opened or head < opened[0][0]):
                 line = self._queues.line_of[head[2]]
-                rest, head = self._rest_of(line), next(heads, None)
+                rest = self._rest_of(line)
+                head = next(heads, None)
             else:
                 position, line, rest = heappop(opened)
                 if line not in self._without_turn:

@@ -102,7 +102,8 @@ class AccessService:
 
     def maker(self, name: str, made_at: datetime) -> Caller | None:
         """Return the creator of an object with current permissions; None if removed or expired."""
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         kind, _, own_name = name.partition(":")
         if kind == "user":
             user = state.users.get(own_name)
@@ -117,7 +118,8 @@ class AccessService:
 
     def _token(self, secret: str) -> Token:
         """Return the token with that secret. Raises Unauthenticated, NotReady."""
-        digest, now = sha256(secret), self._state_client.now()
+        digest = sha256(secret)
+        now = self._state_client.now()
         setting = self._admin_token_sha256
         if setting and hmac.compare_digest(digest, setting):
             return _setting_token(setting, now)
@@ -262,7 +264,8 @@ class AccessService:
 
     def _in_session(self, session: Session, address: str) -> Caller | None:
         """Return the session's caller; None if it ended, expired or its credential changed."""
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         is_ended = session_revocation(session).digest in state.ended_sessions
         holder = self._holder(session)
         if holder is None or is_ended or session.expires <= now.timestamp():

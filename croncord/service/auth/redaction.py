@@ -60,7 +60,8 @@ def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old
 
     if (source := old.spec.for_each.from_job) and source not in old.rights.suspended:
         spec = spec.with_item_source([HIDDEN_SOURCE], source)
-    after, wait_for = merged(spec.after, old.spec.after), merged(spec.wait_for, old.spec.wait_for)
+    after = merged(spec.after, old.spec.after)
+    wait_for = merged(spec.wait_for, old.spec.wait_for)
     return msgspec.structs.replace(spec, after=after, wait_for=wait_for)
 
 
@@ -96,7 +97,8 @@ def redact_run(state: ClusterState, run_history: RunHistory, caller: Caller, run
     if sees_all(caller):
         return run
     run = redact_wait(state, caller, run)
-    upstream, detail = run.upstream, run.detail
+    upstream = run.upstream
+    detail = run.detail
     if run.reason is Reason.LOCK_HELD:
         detail = redact_text(state, run_history, caller, detail)
     if upstream and not _sees_run(state, run_history, caller, upstream):

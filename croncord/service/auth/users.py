@@ -66,7 +66,8 @@ class UserService:
         default_role: Role = "operator" if OPERATOR_SCOPES & {*wanted.scopes} else "viewer"
         role = role_with(wanted.role, wanted.grants, otherwise=default_role)
         _check_scopes(role, grants, wanted.scopes)
-        secret, token_id = new_secret(), secrets.token_hex(6)
+        secret = new_secret()
+        token_id = secrets.token_hex(6)
 
         def command(at: datetime) -> PutToken:
             if wanted.expires_at is not None and wanted.expires_at <= at:
@@ -168,7 +169,8 @@ class UserService:
         Raises NotFound, Invalid, and Conflict for an SSO user.
         """
         caller.require("admin")
-        name, fields = request.name, request.body
+        name = request.name
+        fields = request.body
         change = read_fields(ops.UserChange, fields)
         digest = None if change.password is None else await hash_password(change.password)
         user = (await self._state_client.read()).users.get(name)

@@ -120,7 +120,8 @@ def _scheduled_values(spec: JobSpec) -> set[tuple[str, str]]:
 
 
 def _later_steps(state: ClusterState, first: Job) -> Iterator[Job]:
-    seen, todo = {first.id}, [first]
+    seen = {first.id}
+    todo = [first]
     while todo:
         for job in state.jobs_after(todo.pop().name):
             if job.id not in seen:

@@ -188,7 +188,8 @@ class AdmissionService:
 
     def _check_user(self, request: JoinRequest, former: FormerNode) -> None:
         """Reject a replacement whose jobs would run as another user, unless the user chose that."""
-        before, now = former.service_user, request.default_user
+        before = former.service_user
+        now = request.default_user
         listed = self._state_client.state.nodes.get(request.name)
         if listed and listed.up:  # `AdmitNode` rejects this as a conflict
             return

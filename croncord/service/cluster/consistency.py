@@ -79,7 +79,10 @@ def judge_members(
     own: str, cluster_id: str, digests: Mapping[int, str], statuses: Mapping[str, PeerStatus | None]
 ) -> list[HealthCheck]:
     """Compare the other members with this node, whose `digests` are by Raft index."""
-    checks, equal, same_id, unknown = [], [own], [], []
+    checks = []
+    equal = [own]
+    same_id = []
+    unknown = []
     differences: dict[str, str] = {}
     for name, status in statuses.items():
         if status is None or not status.cluster_id:

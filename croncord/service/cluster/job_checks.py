@@ -90,7 +90,8 @@ async def jobs_without_node(state: ClusterState) -> dict[str, str]:
     A job that waits for a node to join is left out, and so is one that ephemeral workers may serve.
     So are paused jobs and heartbeat jobs. Nodes count whether they are up or down.
     """
-    admission, found = Admission.from_reports(state), {}
+    admission = Admission.from_reports(state)
+    found = {}
     ephemeral = _ScaledIn(state)
     async for job in paced(list(state.jobs.values())):
         target = job.spec.target

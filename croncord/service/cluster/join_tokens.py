@@ -129,7 +129,8 @@ class JoinTokenService:
     async def unexpired(self, caller: Caller, _given: Input) -> JoinTokenList:
         """Return the tokens that have not expired, newest first."""
         caller.require("admin")
-        state, now = await self._state_client.read(), self._state_client.now()
+        state = await self._state_client.read()
+        now = self._state_client.now()
         tokens = [token for token in state.join_tokens.values() if token.expires_at > now]
         tokens.sort(key=lambda token: (token.created_at, token.id), reverse=True)
         return JoinTokenList(items=[token_view(token) for token in tokens])

@@ -46,7 +46,8 @@ class MembershipService:
 
     async def _propose_removal(self, caller: Caller, given: NodeRemoval) -> None:
         state = self._state_client.state
-        name, replica = given.name, self._state_client.replica
+        name = given.name
+        replica = self._state_client.replica
         node = state.nodes.get(name) or awaited_node(state, name)
         if node is None and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
@@ -71,7 +72,8 @@ class MembershipService:
             )
 
     async def _wait_for_removal(self, name: str) -> None:
-        clock, replica = self._state_client.clock, self._state_client.replica
+        clock = self._state_client.clock
+        replica = self._state_client.replica
         give_up_at = clock.monotonic() + _REMOVE_SECONDS
         while name in replica.status().members and not replica.status().is_expelled:
             if clock.monotonic() > give_up_at:
@@ -106,7 +108,8 @@ class MembershipService:
         await self._state_client.propose(command)
 
     def _check_quorum_without(self, name: str) -> None:
-        status, nodes = self._state_client.replica.status(), self._state_client.state.nodes
+        status = self._state_client.replica.status()
+        nodes = self._state_client.state.nodes
         rest = [member for member in status.members if member != name]
         if name not in status.members:
             return

@@ -32,8 +32,10 @@ class NodeSecretsService:
     async def of(self, caller: Caller, given: NodeRef) -> NodeSecretsView:
         """Return the secrets of a current or removed node. Raises NotFound."""
         caller.require("admin")
-        state, now = await self._state_client.read(), self._state_client.now()
-        name, node = given.name, state.nodes.get(given.name)
+        state = await self._state_client.read()
+        now = self._state_client.now()
+        name = given.name
+        node = state.nodes.get(given.name)
         records = [*state.removed.named(name)]
         if node is not None:
             records.append(removal_record(state, node, now, caller.name))

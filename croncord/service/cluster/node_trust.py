@@ -65,7 +65,8 @@ class NodeTrustService:
     @implements(GET_NODE_KEYS)
     async def keys(self, caller: Caller, given: ReadInput) -> NodeKeysView:
         caller.require("viewer")
-        state, vault = await self._state_client.read(stale=bool(given.stale)), self._vault
+        state = await self._state_client.read(stale=bool(given.stale))
+        vault = self._vault
         policy = worker_policy(state)
         return NodeKeysView(
             required=policy.requires_keys,

@@ -53,8 +53,10 @@ class NodeWatch:
 
     def views(self, only: Callable[[Node], object] | None = None) -> list[NodeView]:
         """Return the nodes, sorted by name."""
-        state, status = self._state_client.state, self._state_client.replica.status()
-        node_reports, now = self._node_reports(), self._state_client.clock.now()
+        state = self._state_client.state
+        status = self._state_client.replica.status()
+        node_reports = self._node_reports()
+        now = self._state_client.clock.now()
         reports_by_name = {report.vitals.name: report for report in node_reports}
         ages = {report.age_seconds for report in node_reports}
         newest_age = min(ages, default=0.0)
@@ -62,7 +64,8 @@ class NodeWatch:
         adopted = self._adopted_entries()
         views = []
         for node in sorted(filter(only, self._nodes(status)), key=lambda node: node.name):
-            name, seen = node.name, reports_by_name.get(node.name)
+            name = node.name
+            seen = reports_by_name.get(node.name)
             problem = self._problem(node, seen, status, newest_age)
             if (
                 seen

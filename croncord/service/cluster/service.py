@@ -187,7 +187,8 @@ class ClusterService:
         """Count only the autonomous jobs that the caller can see. All callers share the views."""
         if caller is None or sees_all(caller):
             return nodes
-        state, seen = self._state_client.state, []
+        state = self._state_client.state
+        seen = []
         for node in nodes:
             job_ids = state.delegations.of_node(node.name)
             count = sum(sees_job_id(state, caller, it) for it in job_ids)
@@ -244,7 +245,8 @@ class ClusterService:
     @implements(SET_LOG_LEVEL)
     async def set_log_level(self, caller: Caller, given: LogLevelChange) -> NodeView:
         caller.require("admin")
-        name, wanted = given.name, given.body
+        name = given.name
+        wanted = given.body
         level = "" if wanted.level == "default" else wanted.level
 
         def command(at: datetime) -> SetLogLevel:
@@ -318,7 +320,8 @@ class ClusterService:
 
     def peer_status(self, raft: str) -> PeerStatus:
         """Return this node's status for a peer. `raft` is this node's Raft address."""
-        freshness, state = self.freshness(), self._state_client.state
+        freshness = self.freshness()
+        state = self._state_client.state
         leader = state.nodes.get(freshness.leader or "")
         status = self._state_client.replica.status()
         return PeerStatus(
@@ -342,7 +345,8 @@ class ClusterService:
 
     def status_summary(self) -> str:
         """Return a one-line status of this node and the cluster, for the process status."""
-        status, state = self._state_client.replica.status(), self._state_client.state
+        status = self._state_client.replica.status()
+        state = self._state_client.state
         if reason := self.not_ready():
             return f"not ready: {reason}; {self._voters(status)}"
         does = (

@@ -36,7 +36,8 @@ class ShrinkService:
             try:
                 await self._remove_first(leaving)
             except CronCordError as error:
-                obstacle, hint = error.message, error.hint
+                obstacle = error.message
+                hint = error.hint
         leaving = self._members_among(request.names)
         return ShrinkStatus(
             members=leaving, draining=self._draining(leaving), obstacle=obstacle, hint=hint

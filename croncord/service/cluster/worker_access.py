@@ -84,7 +84,8 @@ class WorkerAccess:
 
     async def take_identity(self) -> None:
         """Make this process the one that runs as the worker, unless another one holds that role."""
-        state, instance = self._replica.state, self._greeting.instance
+        state = self._replica.state
+        instance = self._greeting.instance
         node = state.nodes[self._name]
         is_free = not is_held_by_other(node, instance, self._now())
         is_wanted = self._greeting.wants_orders and node.instance != instance

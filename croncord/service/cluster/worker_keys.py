@@ -52,7 +52,8 @@ class WorkerKeys:
 
     def generate(self, name: str) -> WorkerKey:
         """Return a new key in the form in which the cluster stores it."""
-        key_id, key = secrets.token_hex(8), secrets.token_bytes(KEY_BYTES)
+        key_id = secrets.token_hex(8)
+        key = secrets.token_bytes(KEY_BYTES)
         return WorkerKey(
             id=key_id,
             sealed=self._vault.seal(seal_name(name, key_id), key.hex()),
@@ -109,7 +110,8 @@ class WorkerKeys:
         self, claim: KeyClaim, check: Callable[[bytes], object], address: str
     ) -> None:
         state = self._replica.state
-        retired, node = identity_of(state, claim.name).retired, state.nodes.get(claim.name)
+        retired = identity_of(state, claim.name).retired
+        node = state.nodes.get(claim.name)
         # The worker itself may have begun a connection just before its key was rotated.
         if not retired or retired.id != claim.key or not node or node.instance == claim.instance:
             return
@@ -133,7 +135,8 @@ class WorkerKeys:
 
     async def note_cluster_secret(self, name: str) -> None:
         """Record that a worker with a key also has the current cluster secret, unless that is known."""
-        state, key_id = self._replica.state, self._vault.key_id
+        state = self._replica.state
+        key_id = self._vault.key_id
         is_exposed = worker_policy(state).exposed_secret == key_id
         if not (is_exposed and identity_of(state, name).had_cluster_secret):
             await self._commit(

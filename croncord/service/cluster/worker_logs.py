@@ -100,7 +100,8 @@ class LogRequests:
         return end
 
     async def _append(self, question: AppendOutput | StoreOutput, offset: int) -> int:
-        key, frames = question.key, question.frames
+        key = question.key
+        frames = question.frames
         try:
             return await self._logs.append(key, offset, frames, needs_room=question.needs_room)
         except StoreError:  # the worker turns to another member

@@ -141,7 +141,8 @@ class BacklogTurns:
             self._proposing.pop(released, None)
 
     async def _release(self) -> None:
-        waiting, served_at = self._waiting, self._served_at
+        waiting = self._waiting
+        served_at = self._served_at
         while waiting:
             if self._has_room():
                 released = min(waiting, key=lambda it: served_at.get(waiting[it][0], -math.inf))

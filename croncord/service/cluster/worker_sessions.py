@@ -126,7 +126,8 @@ class WorkerSessions:
         self.clock = clock
         self.ended_run = ended_run
         self._leader_now = leader_now
-        self._replied_at, self._replied_ms = -math.inf, 0
+        self._replied_at = -math.inf
+        self._replied_ms = 0
         self.keys = WorkerKeys(replica, vault, self.now)
         self.cipher = partial(cipher, vault)
         self.cluster_secrets = cluster_secrets
@@ -177,7 +178,8 @@ class WorkerSessions:
         if elapsed > REPLY_SECONDS:
             if not self.replica.status().has_quorum:
                 raise NoLeader(f"{self.name} cannot reach a leader")
-            self._replied_ms, elapsed = milliseconds(self.now()), 0.0
+            self._replied_ms = milliseconds(self.now())
+            elapsed = 0.0
             self._replied_at = self.clock.monotonic()
         return self._replied_ms + int(elapsed * 1000)
 
@@ -454,7 +456,8 @@ class ConnectedWorker:
             command = msgspec.structs.replace(command, node=node)
         if isinstance(command, ReportRuns):
             command = own_reports(command, self._sessions.replica.state)
-            member, instance = self._sessions.name, self._greeting.instance
+            member = self._sessions.name
+            instance = self._greeting.instance
             command = msgspec.structs.replace(command, member=member, instance=instance)
         if isinstance(command, FinishRuns) and self._cipher is not None:
             command = self._cipher.from_worker(command)

@@ -45,7 +45,8 @@ def bounded_node(node: Node, now: datetime) -> Node:
 
 def bounded_result(result: RunResult, now: datetime) -> RunResult:
     """Return a result with its times, numbers and texts clamped to plausible ranges."""
-    messages, items = result.messages, Items()
+    messages = result.messages
+    items = Items()
     for item in messages.items:
         items.read(f"::item {item}".encode())
     return replace(

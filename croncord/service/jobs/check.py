@@ -105,7 +105,8 @@ class JobCheck:
 
     async def saved_warnings(self, caller: Caller, job: ops.JobAnswer) -> list[str]:
         """Return the warnings for the response to a save."""
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         saved = state.job_version(job.id, job.version)
         if saved is None:
             return []
@@ -119,7 +120,8 @@ class JobCheck:
         return await self._summary(saved) if saved else None
 
     async def _summary(self, job: Job) -> ops.ScheduleSummary | None:
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         try:
             return await schedule_summary(job.spec, job, state, now)
         except ScheduleError as error:  # such as a stored time zone that only other nodes know
@@ -177,11 +179,13 @@ class JobCheck:
                 )
 
         async def attempt(name: str, change: Awaitable[None]) -> None:
-            message, status = None, None
+            message = None
+            status = None
             try:
                 await change
             except REJECTIONS as error:
-                message, status = _check_message(error), error.status
+                message = _check_message(error)
+                status = error.status
             items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
 
         async for fields in paced(changes.save):
@@ -203,7 +207,8 @@ class JobCheck:
     ) -> JobWarnings:
         scripts = ScriptWarnings(self._scripts, caller.name)
         await scripts.prepare(specs)
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         return JobWarnings(state, caller, now, self._node_reports(), draft=draft, scripts=scripts)
 
     @implements(ops.VALIDATE_JOB)
@@ -216,7 +221,8 @@ class JobCheck:
         """
         caller.require("viewer")
         caller = caller.for_dry_run()
-        fields, state = definition.body, await self._state_client.read()
+        fields = definition.body
+        state = await self._state_client.read()
         name = fields.get("name")
         taken = state.job_named(name) if isinstance(name, str) else None
         old = state.jobs.get(str(fields.get("id"))) or taken
@@ -285,7 +291,8 @@ class JobCheck:
         self, report: ops.Report, caller: Caller, spec: JobSpec, old: Job | None
     ) -> ops.Report:
         invalid_fields = {error.field.partition(".")[0] for error in report.errors}
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         warner = JobWarnings(state, caller, now, self._node_reports())
         report.warnings.extend(variable_warnings(spec))  # `report.script` has the script's
         report.warnings.extend(await warner.of(spec, old, invalid_fields))

@@ -53,8 +53,10 @@ class KeptViews:
 
     def _batch(self, state: ClusterState, caller: Caller, jobs: Sequence[Job]) -> list[JobAnswer]:
         """Skip the calls that most jobs do not need: they would be most of a long list's cost."""
-        is_limited, managed_jobs = not sees_all(caller), MANAGED_JOBS.of(state)
-        pauses, mutes = PAUSE_DETAILS.of(state), MUTES.of(state)
+        is_limited = not sees_all(caller)
+        managed_jobs = MANAGED_JOBS.of(state)
+        pauses = PAUSE_DETAILS.of(state)
+        mutes = MUTES.of(state)
         views = []
         for job in jobs:
             seen = redact_job(state, caller, job) if is_limited else job

@@ -72,13 +72,16 @@ class JobListing:
         search = _search_key(caller, query)
         job_ids = await self._matching(state, caller, query, search)
         states = JobStates(state, by_kind, shows_problems=shows_problems)
-        by_state, by_problem = states.counts(job_ids), states.problem_counts(job_ids)
+        by_state = states.counts(job_ids)
+        by_problem = states.problem_counts(job_ids)
         if wanted_states := values_of(query.state):
             job_ids = states.having(wanted_states, job_ids)
         total = len(state.jobs if job_ids is None else job_ids)
 
-        sort, cursor = query.sort, query.cursor
-        key, descending = sort.removeprefix("-"), sort.startswith("-")
+        sort = query.sort
+        cursor = query.cursor
+        key = sort.removeprefix("-")
+        descending = sort.startswith("-")
         order = self._order(state, sort, by_kind, attention_first=attention_first)
         if is_kept(state, key, job_ids):
             paging = partial(page_in_order, partial(order.follow, job_ids), cursor=cursor)

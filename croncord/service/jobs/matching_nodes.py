@@ -69,7 +69,8 @@ def user_failures(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Return `user_faults` if they make runs fail, because placement cannot avoid those nodes."""
     if not needs.spec.user:
         return []
-    target, nodes = needs.spec.target, admission.eligible(needs)
+    target = needs.spec.target
+    nodes = admission.eligible(needs)
     is_per_node = target.every_node or target.on_boot or target.on_join
     if is_per_node or all(admission.user_fault(it, needs) for it in nodes):
         return user_faults(admission, needs)
@@ -103,7 +104,8 @@ def placement(
     state: ClusterState, reports: Sequence[NodeReport], spec: JobSpec, saved: Job | None = None
 ) -> PlacementView:
     """Return the nodes that currently match, with a text such as `3 of 5 nodes match`."""
-    admission, needs = Admission.from_reports(state, reports), requirements(state, spec, saved)
+    admission = Admission.from_reports(state, reports)
+    needs = requirements(state, spec, saved)
     members = eligible_nodes(admission, needs)
     free = [
         node.name

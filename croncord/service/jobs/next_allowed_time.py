@@ -81,6 +81,7 @@ class OpenTicks:
     def _closed_until(self, calendar: Calendar, tick: datetime) -> datetime:
         last, start, end = self._closed.get(calendar.spec.name, (None, tick, tick))
         if last is not calendar or not start <= tick < end:
-            start, end = tick, closed_until(calendar.spec, tick)
+            start = tick
+            end = closed_until(calendar.spec, tick)
             self._closed[calendar.spec.name] = calendar, start, end
         return end

@@ -33,9 +33,11 @@ def next_view(
 ) -> NextView:
     """Return the time and the candidate nodes of the job's next run."""
     where = placement(state, node_reports, job.spec, job)
-    due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
+    due = OpenTicks().next(state, job)
+    manual_at = next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
-        due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
+        due = manual_at
+        text = f"A manual run is scheduled for {when(manual_at)}."
     elif job.spec.heartbeat:
         text = next_ping_text(state, job, now)
     elif handover := handover_text(state, job):
@@ -52,7 +54,8 @@ def next_view(
 
 
 def _where_next(state: ClusterState, job: Job, where: PlacementView) -> str:
-    target, names = job.spec.target, ", ".join(where.available)
+    target = job.spec.target
+    names = ", ".join(where.available)
     if owners := starting_nodes(state, job.id):
         return (
             f"and starts on {join_names(owners)} even without the cluster, if CronCord runs there"

@@ -64,7 +64,8 @@ class PlannedRuns:
             for minute in array("H", packed or b""):
                 minutes[minute] += size
                 groups_at.setdefault(minute, []).append(number)
-        members, collisions = [*groups.values()], []
+        members = [*groups.values()]
+        collisions = []
         async for times in paced(await _busiest(minutes, groups_at, self._minute_of(now))):
             collisions.append(self._collision(times, (members[it] for it in groups_at[times[0]])))
         since = iso_utc(self.hour)
@@ -77,7 +78,8 @@ class PlannedRuns:
 
     def _collision(self, times: list[int], groups: Iterable[set[str]]) -> Collision:
         """Describe a minute. `groups` has each group once for each of its runs in that minute."""
-        state, runs = self._client.state, Counter(chain.from_iterable(groups))
+        state = self._client.state
+        runs = Counter(chain.from_iterable(groups))
         jobs = jobs_of(state, frozenset(runs.keys() & state.jobs.stamps.keys()))
         listed = [_short(job) for job in jobs for _ in range(runs[job.id])]
         at = iso_utc(self.hour + times[0] * _MINUTE)
@@ -113,7 +115,8 @@ class PlannedRuns:
     async def _allowed_minutes(self, timetable: Timetable) -> _Minutes:
         end = self.hour + timedelta(hours=AHEAD_HOURS)
         ticks = islice(timetable.between(self.hour, end), _TICKS_MAX)
-        minutes, count = array("H"), 0
+        minutes = array("H")
+        count = 0
         while batch := [*islice(ticks, _TICKS_AT_ONCE)]:
             count += len(batch)
             allowed = filter(timetable.allows, batch) if timetable.calendars else batch

@@ -156,7 +156,8 @@ def _allowed(
     """Return the definition as it is saved, and its rights. Raises Forbidden and Invalid."""
     old = authorized = state.jobs.get(job_id)
     if deleted := state.deleted_jobs.get(job_id):
-        old, authorized = deleted.job, with_authorized_upstream(cluster.state, deleted)
+        old = deleted.job
+        authorized = with_authorized_upstream(cluster.state, deleted)
     if authorized is not None:
         caller.require_job("edit", authorized.spec.tags)
         spec = with_hidden_upstream(state, caller, spec, authorized)

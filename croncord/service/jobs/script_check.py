@@ -75,7 +75,8 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     The syntax of a shell script for a container is checked with bash; that of Python in a container is
     not checked.
     """
-    crlf, lf = text.count("\r\n"), text.count("\n")
+    crlf = text.count("\r\n")
+    lf = text.count("\n")
     line_ends: Literal["lf", "crlf", "mixed"] = "mixed"
     if crlf in (0, lf):
         line_ends = "crlf" if crlf else "lf"

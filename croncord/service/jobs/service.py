@@ -146,7 +146,8 @@ class JobService:
         """
         caller.require_some_job("edit")
         state = self._state_client.state
-        part, visible = search_key(text), visible_job_ids(state, caller)
+        part = search_key(text)
+        visible = visible_job_ids(state, caller)
         if field == "after":
             names = [job.name async for job in jobs_named_like(state, visible, text)]
         elif field == "tags":
@@ -303,7 +304,8 @@ class JobService:
         outcome = self._state_client.original_outcome(command_type)
         if outcome is None:
             return None
-        job, state = outcome.value, self._state_client.state
+        job = outcome.value
+        state = self._state_client.state
         if job.id in state.jobs:
             find_job(state, caller, job.id, "edit")
         caller.require_job("edit", job.spec.tags)

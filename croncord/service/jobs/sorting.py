@@ -49,7 +49,8 @@ def follow(
 
     `job_ids` restricts the result. Raises Invalid if the position is not from this order.
     """
-    key, descending = sort.removeprefix("-"), sort.startswith("-")
+    key = sort.removeprefix("-")
+    descending = sort.startswith("-")
     wanted = state.jobs if job_ids is None else job_ids
     if key == "name":
         return _by_name(state, wanted, after, descending=descending)

@@ -33,7 +33,8 @@ class TagService:
     async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
-        cache, now = self._state_client.cache, self._state_client.now()
+        cache = self._state_client.cache
+        now = self._state_client.now()
         key = ("tags", visibility_key(caller), query.sort, values_of(query.tag))
         # A failure that was given up stops counting after a time.
         has_expiry = any(state.failures.acknowledged_counts.values())
@@ -104,7 +105,8 @@ def _view(
     elif found := ids - state.by_last_state["succeeded"]:
         worst = "waiting"
     else:
-        worst, found = "succeeded", ids
+        worst = "succeeded"
+        found = ids
     return ops.TagView(
         name=name,
         jobs=len(ids),

@@ -102,7 +102,8 @@ class TimelineService:
     async def failed_jobs(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Total]:
         """Return the failures of the last 24 hours by job ID, latest first."""
         caller.require("viewer")
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         revision = (
             self._run_history.totals.failure_revision if len(state.jobs) <= _FEW_JOBS else None
         )
@@ -122,8 +123,10 @@ class TimelineService:
     async def coming(self, caller: Caller, query: ops.TimelineQuery) -> ops.Coming:
         """Read from this node's local state."""
         caller.require("viewer")
-        state, now = self._state_client.state, self._state_client.now()
-        minute, tags = _floor(now, 1), frozenset(values_of(query.tag))
+        state = self._state_client.state
+        now = self._state_client.now()
+        minute = _floor(now, 1)
+        tags = frozenset(values_of(query.tag))
         key = ("coming", visibility_key(caller), tags)
         stamp = (minute, state.jobs.digest, timetables_stamp(state), state.open_runs.digest)
         found: ops.Coming | None = self._cache.find(key, stamp)
@@ -225,7 +228,8 @@ class TimelineService:
 
     async def _count_failed(self, job_ids: _JobIds) -> dict[str, Total]:
         now = self._state_client.now()
-        since, until = now - timedelta(hours=24), now + timedelta(minutes=STEP_MINUTES)
+        since = now - timedelta(hours=24)
+        until = now + timedelta(minutes=STEP_MINUTES)
         found = await self._run_history.totals.by_job(since, until, job_ids, only_failures=True)
         return _latest_first(found)
 

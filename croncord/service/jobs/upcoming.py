@@ -21,9 +21,11 @@ from croncord.text.timestamps import iso_utc
 
 OFTEN_SECONDS = 3600
 """Jobs with at most this interval count as frequent."""
-_SELDOM_MAX, _JOBS_PER_GROUP = 8, 3
+_SELDOM_MAX = 8
+_JOBS_PER_GROUP = 3
 _BATCH = 20
-_STAMP_BYTES, _ENTRY_BYTES = 40, 250
+_STAMP_BYTES = 40
+_ENTRY_BYTES = 250
 
 _Entry = tuple[datetime, str, str, Job]
 """A job's next run, its name if it is frequent or else its ID, its ID, and the job."""
@@ -98,11 +100,13 @@ class UpcomingRuns:
             self._blocked.add(job_id)
             return
         if seconds is None or seconds > OFTEN_SECONDS:
-            entries, entry = self._seldom, (at, job_id, job_id, job)
+            entries = self._seldom
+            entry = (at, job_id, job_id, job)
         else:
             if seconds not in self._often:
                 self._often[seconds] = SortedList()
-            entries, entry = self._often[seconds], (at, job.name, job_id, job)
+            entries = self._often[seconds]
+            entry = (at, job.name, job_id, job)
         entries.add(entry)
         self._places[job_id] = entries, entry
 
@@ -114,7 +118,8 @@ class UpcomingRuns:
             return job.next_due, None
 
     def _answer(self, hour_ahead: datetime) -> Coming:
-        often, later = [], []
+        often = []
+        later = []
         for seconds, entries in sorted(self._often.items()):
             total = entries.bisect_left((hour_ahead + timedelta.resolution,))
             later.append(entries.islice(total))

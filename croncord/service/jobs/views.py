@@ -48,7 +48,8 @@ class _Script(StrEnum):
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
     """Return the job definition in request format."""
     fields = write_sparse(spec) | _times_json(spec)
-    fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
+    fields["tags"] = list(spec.tags)
+    fields["target"]["nodes"] = list(spec.target.nodes)
     fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])
     fields["after"], fields["locks"] = list(fields["after"]), list(fields["locks"])
     if "parameters" in fields:
@@ -148,7 +149,8 @@ def job_view(
 ) -> JobAnswer:
     """Add the job's status to its definition."""
     runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
-    pause, mute = pause_details(state, job.id), MUTES.of(state).get(job.id)
+    pause = pause_details(state, job.id)
+    mute = MUTES.of(state).get(job.id)
     ping = next_ping(state, job)
     return JobAnswer(
         **asdict(definition),

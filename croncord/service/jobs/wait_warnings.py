@@ -74,7 +74,8 @@ class DateWarnings:
     def _late_times(
         self, other: Job, awaited: dict[date, date], times: dict[date, datetime]
     ) -> Iterator[str]:
-        spec, steps = self._job.spec, self._visible_steps(other)
+        spec = self._job.spec
+        steps = self._visible_steps(other)
         for own, tick in islice(times.items(), _TIMES_COMPARED):
             last_times = (self._last_time(it, awaited[own]) for it in steps)
             last = max(filter(None, last_times), default=tick)

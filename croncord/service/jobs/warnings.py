@@ -186,7 +186,8 @@ class JobWarnings:
         if after_end_delay(spec):
             old = None  # an active run hides its next time
         timetable = self._timetable(spec, old)
-        due, moved = timetable.job.next_due, timetable.job.moved
+        due = timetable.job.next_due
+        moved = timetable.job.moved
         if due and moved and due in moved.overdue:
             text = (
                 f"These business days move the next run into the past, to {when(due)}. The "

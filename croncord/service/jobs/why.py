@@ -65,7 +65,8 @@ def nearest(state: ClusterState, run_history: RunHistory, job: Job, at: datetime
     if after_end_delay(then.job.spec):
         before, after = _times_after_end(job, at, around)
     else:
-        before, after = then.last_until(at), then.first_after(at)
+        before = then.last_until(at)
+        after = then.first_after(at)
         has_run = any(it.claimed_at and is_from_schedule(it) for it in runs)
         is_same_schedule = then.job.anchor == job.anchor
         if run_time and has_run and is_same_schedule:
@@ -151,7 +152,8 @@ class WhyService:
         is the rule or failure that prevented the run, even if the schedule never produced that
         time. Raises NotFound, or Invalid if `at` cannot be parsed.
         """
-        state, at = await self._state_client.read(stale=bool(query.stale)), query.at
+        state = await self._state_client.read(stale=bool(query.stale))
+        at = query.at
         job = redact_job(state, caller, find_job(state, caller, query.job))
         now = self._state_client.now()
         requested_time, wall_time = _read_time(at, job, now)
@@ -369,7 +371,8 @@ class _Explainer:
         return ("handover", _step(text, tick)) if text else None
 
     def _no_such_tick(self, nearest_tick: datetime) -> Step:
-        before, after = self._near.before, self._near.after
+        before = self._near.before
+        after = self._near.after
         ticks = [f"the previous scheduled time is {when(before)}"] if before else []
         ticks += [f"the next scheduled time is {when(after)}"] if after else []
         text = f"No run is scheduled at {when(self._requested_time)}"
@@ -434,7 +437,8 @@ def _change_at(
     timetable: Timetable, requested_time: datetime, wall: datetime | None
 ) -> ClockChange | None:
     """Return the clock change that prevented a run at the requested time, if any."""
-    spec, schedule = timetable.job.spec, timetable.schedule
+    spec = timetable.job.spec
+    schedule = timetable.schedule
     for change in clock_changes(schedule, requested_time - _DAY, requested_time + _DAY):
         if change.reason == "dst_gap" and wall in change.walls:
             return change

@@ -118,7 +118,8 @@ class JobMetrics:
             await checkpoint()
             shared = _shared_stamp(state)
             for job in filter(None, map(state.jobs.get, job_ids[start : start + _BATCH])):
-                row, stamp = known.get(job.id), hash((shared, self._stamp(state, job)))
+                row = known.get(job.id)
+                stamp = hash((shared, self._stamp(state, job)))
                 if row is None or row.stamp != stamp:
                     labels = {"job_name": job.name}
                     texts = (
@@ -139,7 +140,8 @@ class JobMetrics:
         )
 
     def _cached_samples(self, state: ClusterState, job: Job, labels: Labels) -> _Samples:
-        key, stamp = ("metrics", job.id), (job, _shared_stamp(state), self._stamp(state, job))
+        key = ("metrics", job.id)
+        stamp = (job, _shared_stamp(state), self._stamp(state, job))
         samples: _Samples | None = self._cache.find(key, stamp)
         if samples is None:
             values = (_duration(state.recent.get(job.id, ())), *self._values(state, job))

@@ -57,7 +57,8 @@ class MetricsService:
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
 
     def _raft(self) -> Iterator[Family]:
-        status, freshness = self._state_client.replica.status(), self._cluster.freshness()
+        status = self._state_client.replica.status()
+        freshness = self._cluster.freshness()
         voters = set(status.members) or {self._name}
         reached = len(voters & {*status.reachable, self._name})
         yield gauge(
@@ -124,7 +125,8 @@ class MetricsService:
         visible_ids = visible_job_ids(state, caller)
         open_runs = Counter(str(run.state) for run in open_runs_of(state, visible_ids))
         deliveries = state.deliveries.values()
-        next_due, lag = state.next_due(), 0.0
+        next_due = state.next_due()
+        lag = 0.0
         if next_due is not None:
             lag = max(0.0, (self._state_client.now() - next_due).total_seconds())
         yield gauge(

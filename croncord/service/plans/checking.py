@@ -102,7 +102,8 @@ class StepCheck:
         return bool(is_autonomous and self._comparison.state.jobs_after(step.name))
 
     def _upstream(self, name: str) -> Sequence[str]:
-        step, job = self._steps.get(name), self._comparison.state.job_named(name)
+        step = self._steps.get(name)
+        job = self._comparison.state.job_named(name)
         spec = step.spec if step and step.spec else job and job.spec
         return [self._new_names.get(it, it) for it in spec.upstream_jobs] if spec else ()
 

@@ -112,7 +112,8 @@ def definition_bytes(spec: JobSpec) -> int:
 def in_parts(items: Iterable[T], sizes: Iterable[int] | None = None) -> list[list[T]]:
     """Split the items, which have these sizes in bytes, into parts that fit one atomic change."""
     parts: list[list[T]] = []
-    remaining, used = iter(sizes or ()), 0
+    remaining = iter(sizes or ())
+    used = 0
     for item in items:
         size = next(remaining, 0)
         if not parts or len(parts[-1]) == CHANGES_MAX or used + size > CHANGE_BYTES_MAX:

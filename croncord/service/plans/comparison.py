@@ -211,7 +211,8 @@ class Comparison:
             hint = "Delete one of the two jobs, or remove renamed_from."
             step.reject(Conflict(message, hint=hint), "renamed_from")
         elif former:
-            step.old, step.change = former, "update"
+            step.old = former
+            step.change = "update"
         elif step.old is None:
             step.warnings.append(f"There is no job {name!r} to rename, so this is a new job.")
 
@@ -241,7 +242,8 @@ class Comparison:
         except Forbidden as error:
             step.reject(error, "paused")
             return
-        step.spec, step.keeps_paused = decided.spec, decided.keeps_paused
+        step.spec = decided.spec
+        step.keeps_paused = decided.keeps_paused
         step.warnings += decided.warnings
 
     async def _add_deletions(self, desired: DesiredJobs) -> None:

@@ -46,8 +46,11 @@ class PlanReport:
         return Plan(can_apply=not errors, applied=False, items=items, errors=errors, notes=notes)
 
     async def _item(self, step: Step, ignored_fields: tuple[str, ...]) -> PlannedChange:
-        old, spec = step.old, step.spec
-        differences, script_diff, runs = [], "", None
+        old = step.old
+        spec = step.spec
+        differences = []
+        script_diff = ""
+        runs = None
         if spec and step.change in ("create", "update"):
             before = self._comparison.visible_spec(old) if old else None
             differences = [FieldDifference.of(it) for it in spec_differences(before, spec)]

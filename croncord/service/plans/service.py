@@ -159,7 +159,8 @@ class PlanService:
             # Changed jobs first, in case the time is not enough for all.
             await scripts.prepare(it.spec for it in changes if it.spec)
             await scripts.prepare(it.spec for it in comparison.steps if it.spec and not it.errors)
-            now, reports = client.now(), client.node_reports()
+            now = client.now()
+            reports = client.node_reports()
             warnings = JobWarnings(state, caller, now, reports, draft=draft.state, scripts=scripts)
             forecast = None if brief else RunForecast(state.calendars, now, len(changes))
             plan = await PlanReport(comparison, warnings, forecast).build()

@@ -90,7 +90,8 @@ class DoubtFinder:
         return None
 
     def _rivals(self, definition: Definition, spec: JobSpec) -> Iterator[KnownJob]:
-        identities, known = self._identities, definition.known
+        identities = self._identities
+        known = definition.known
         is_skipped = identities.has_unknown_former_name(definition)
         for it in self._by_work.get(work_of(spec), ()):
             if it.is_defined and not identities.is_own(it):  # its source may not have polled yet
@@ -141,7 +142,8 @@ def _declare_rename(name: str) -> str:
 
 
 def _has_new_work(definition: Definition) -> bool:
-    spec, known = definition.spec, definition.known
+    spec = definition.spec
+    known = definition.known
     return spec is not None and not (known is not None and known.has_done(spec))
 
 

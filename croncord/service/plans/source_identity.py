@@ -177,15 +177,18 @@ class JobIdentities:
                     self.match(definition, self._by_name_alone(definition, take_over=take_over))
 
     async def _load(self) -> None:
-        state, records = self._state, MANAGED_JOBS.of(self._state)
+        state = self._state
+        records = MANAGED_JOBS.of(self._state)
         async for job_id in paced(list(dict.fromkeys(chain(records, state.deleted_jobs)))):
-            job, deleted = state.jobs.get(job_id), state.deleted_jobs.get(job_id)
+            job = state.jobs.get(job_id)
+            deleted = state.deleted_jobs.get(job_id)
             record = records.get(job_id) or (deleted.managed if deleted else None)
             last = deleted.job if deleted else job
             spec = record and (record.definition or (last and last.spec))
             if not (record and spec):
                 continue
-            is_recorded, is_visible = job_id in records, sees(self._caller, last)
+            is_recorded = job_id in records
+            is_visible = sees(self._caller, last)
             if is_visible or (is_recorded and record.source == self._source.name):
                 restorable = deleted if is_visible else None
                 known = KnownJob(state, job_id, record, is_recorded, spec, job, restorable)

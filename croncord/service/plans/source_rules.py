@@ -118,7 +118,8 @@ class SourceRules:
         return DesiredJobs(jobs=tuple(jobs), locations=desired.locations)
 
     async def apply(self, comparison: Comparison) -> None:
-        steps, identities = comparison.steps, self._identities
+        steps = comparison.steps
+        identities = self._identities
         valid: dict[Definition, Step] = {}
         async for step, definition in paced(zip(steps, identities.definitions, strict=True)):
             if step.spec is None or step.errors:
@@ -126,7 +127,8 @@ class SourceRules:
             if definition.known and self._stays_drifted(definition.known, step.spec):
                 self._keep_drift(step, definition.known)
             else:
-                definition.spec, valid[definition] = step.spec, step
+                definition.spec = step.spec
+                valid[definition] = step
         new = [it for it, step in valid.items() if it.known is None and step.old is None]
         await identities.recognize(new, take_over=self._options.take_over)
         async for definition, step in paced(valid.items()):
@@ -159,7 +161,9 @@ class SourceRules:
         return is_same and owned.record.definition is not None and not self._options.reset
 
     def _keep_drift(self, step: Step, owned: KnownJob) -> None:
-        step.change, step.spec, step.old = "unchanged", None, self._visible(owned)
+        step.change = "unchanged"
+        step.spec = None
+        step.old = self._visible(owned)
         if step.old and step.old.name != step.name:
             self._overridden_names[step.name] = step.old.name
             step.name = step.old.name
@@ -171,7 +175,8 @@ class SourceRules:
 
     def _claim(self, step: Step, definition: Definition, spec: JobSpec) -> KnownJob | None:
         """Select the managed or deleted job that the step changes. Raises Conflict, Forbidden."""
-        identities, known = self._identities, definition.known
+        identities = self._identities
+        known = definition.known
         if known and known.job is None and (step.old or known.deleted is None):
             self._update(known, None)  # its name is taken, or it was purged
             identities.match(definition, known := None)
@@ -239,9 +244,12 @@ class SourceRules:
             )
         self.caller.require_define(spec)  # a takeover would not help, so do not suggest it
         if belongs_to_same_team(self._source, job.spec, spec):
-            is_allowed, detail, command = self._options.manual, "", self._sync_command()
+            is_allowed = self._options.manual
+            detail = ""
+            command = self._sync_command()
         else:
-            is_allowed, command = self._options.take_over, self._sync_command("--take-over")
+            is_allowed = self._options.take_over
+            command = self._sync_command("--take-over")
             detail = "; its tags, owner or Unix user suggest that it is another team's"
         if not is_allowed:
             raise Conflict(
@@ -258,7 +266,8 @@ class SourceRules:
         assert in_file is not None
         known = self._claim(step, definition, in_file)
         before, deleted = (known.record, known.deleted) if known else (None, None)
-        old, spec = step.old, in_file
+        old = step.old
+        spec = in_file
         if earlier := deleted.job if deleted else old:
             spec = replace(spec, paused=_decide_pause(step, earlier, in_file, before))
         step.spec = spec = spec.with_upstream_renamed(self._overridden_names)
@@ -303,7 +312,8 @@ class SourceRules:
 
     def _remove(self, owned: KnownJob) -> Step | None:
         """Delete or orphan a job that the repository no longer defines."""
-        job, location = self._visible(owned), Location(file=owned.record.file)
+        job = self._visible(owned)
+        location = Location(file=owned.record.file)
         is_pruned = self._source.spec.prune and not owned.record.is_restored
         if owned.job is None or (job and is_pruned):
             self._update(owned, None)
@@ -337,7 +347,8 @@ class SourceRules:
             return "no job is left in the source's path"
         deleted = [step.old for step in removals if step.change == "delete" and step.old]
         count = len(deleted)
-        limit, noun = self._source.spec.prune_limit, "job" if count == 1 else "jobs"
+        limit = self._source.spec.prune_limit
+        noun = "job" if count == 1 else "jobs"
         if count <= limit:
             return ""
         return f"{count:,} {noun} would be deleted, and the prune limit is {limit:,}"

@@ -150,7 +150,8 @@ def stored_expiry(problem: ClusterProblem) -> Expiry | None:
 def _problem(key: str, subjects: list[str], first: Expiry, now: datetime) -> ClusterProblem:
     """On the last day of a certificate or CA, the problem is critical, so `doctor` fails."""
     is_plural = len(subjects) > 1 and first.what not in (CA, WORKER_CA)
-    stage, verb = first.stage(now), "expire" if is_plural else "expires"
+    stage = first.stage(now)
+    verb = "expire" if is_plural else "expires"
     if stage == 0:
         verb = "expired"
     elif stage:

@@ -81,7 +81,8 @@ class FailureIndex:
     """Reads only the jobs that have changed since the last `refresh`, and each run record once."""
 
     def __init__(self, state_client: StateClient, history: RunHistory) -> None:
-        self._state_client, self._history = state_client, history
+        self._state_client = state_client
+        self._history = history
         self.stamps: dict[str, object] = {}
         """By job ID, an object that is replaced whenever `of_job` changes."""
         self._by_job: dict[str, _OfJob] = {}
@@ -94,7 +95,8 @@ class FailureIndex:
         self._without_record: dict[str, list[str]] = {}
         """By job ID, the runs whose records may still arrive."""
         self._changed: set[str] = set()
-        self._changed_failures, self._changed_jobs = ChangedKeys(), ChangedKeys()
+        self._changed_failures = ChangedKeys()
+        self._changed_jobs = ChangedKeys()
         self._basis: object = None
         self._definitions: object = None
         self._history_revision: int | None = None
@@ -161,17 +163,24 @@ class FailureIndex:
         job = state.jobs.get(job_id)
         if job is None:
             return _NOTHING
-        known, recorded, failures = self._by_job.get(job_id, _NOTHING).recorded, {}, []
+        known = self._by_job.get(job_id, _NOTHING).recorded
+        recorded = {}
+        failures = []
         for entry in failures_of(state, job):
             await checkpoint()
             key = entry.run.id, entry.run.state
             if entry.is_overflow:  # its runs can have any cause
-                cause_id, source = unknown_cause(entry.key, entry.run.state).id, None
+                cause_id = unknown_cause(entry.key, entry.run.state).id
+                source = None
             elif found := known.get(key) or self._read(entry.run.id):
-                recorded[key], cause_id, source = found, found.cause_id, entry.run
+                recorded[key] = found
+                cause_id = found.cause_id
+                source = entry.run
             else:
-                cause_id, source = unknown_cause(job_id, entry.run.state).id, None
-            at, was_stopped = to_milliseconds(entry.failed_at), status(entry.run).group == "stopped"
+                cause_id = unknown_cause(job_id, entry.run.state).id
+                source = None
+            at = to_milliseconds(entry.failed_at)
+            was_stopped = status(entry.run).group == "stopped"
             failures.append(CurrentFailure(job, entry, cause_id, at, source, not was_stopped))
         return _OfJob(_with_stop_causes(failures), recorded)
 
@@ -183,7 +192,8 @@ class FailureIndex:
         return self._history.get(run_id) or self._state_client.state.run(run_id)
 
     def _as_seen_by(self, caller: Caller, failure: CurrentFailure, known: _OfJob) -> CurrentFailure:
-        state, entry = self._state_client.state, failure.run
+        state = self._state_client.state
+        entry = failure.run
         recorded = known.recorded.get((entry.id, entry.state))
         if recorded is None or not recorded.may_name_upstream:
             return failure
@@ -197,7 +207,8 @@ class FailureIndex:
         self._remove(job_id)
         if not new.failures:
             return
-        self._by_job[job_id], self.stamps[job_id] = new, object()
+        self._by_job[job_id] = new
+        self.stamps[job_id] = object()
         for it in new.failures:
             is_acknowledged = it.entry.acknowledgment is not None
             self._by_cause.setdefault((it.cause_id, is_acknowledged), set()).add(job_id)

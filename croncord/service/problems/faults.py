@@ -46,7 +46,9 @@ class Faults:
         without_node: Mapping[str, str],
     ) -> None:
         """`without_node` has the cause by job ID."""
-        self._state, self._cluster, self._without_node = state, cluster, without_node
+        self._state = state
+        self._cluster = cluster
+        self._without_node = without_node
         self._failed: defaultdict[str, list[Result]] = defaultdict(list)
         for it in (*results(cluster), *map(Result, consistency)):
             rule = LASTING.get(it.check.check)
@@ -114,7 +116,8 @@ class Faults:
         return True
 
     def _add_jobs(self) -> None:
-        state, alerts = self._state, CLUSTER_ALERTS.of(self._state)
+        state = self._state
+        alerts = CLUSTER_ALERTS.of(self._state)
         listed = {it.job_id for it in alerts.values()} & self._without_node.keys()
         room = max(0, JOBS_MAX - len(listed))
         unlisted = (it for it in self._without_node if it not in listed)
@@ -154,7 +157,8 @@ def _problem(rule: Lasting, node: str, check: HealthCheck) -> ClusterProblem:
 
 
 def _awaited_problem(nodes: Sequence[AwaitedNode]) -> ClusterProblem:
-    rule, names = LASTING[AWAITED], [it.name for it in nodes]
+    rule = LASTING[AWAITED]
+    names = [it.name for it in nodes]
     noun, verb = ("node", "has") if len(nodes) == 1 else ("nodes", "have")
     events = " and the ".join(sorted({it.after for it in nodes}))
     commands = "; ".join(it.command for it in nodes[:NAMES_SHOWN])

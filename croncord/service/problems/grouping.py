@@ -246,7 +246,8 @@ class Outages:
     """Finds the node whose outage explains a failure or a job's problem."""
 
     def __init__(self, state: ClusterState, history: RunHistory, down: Iterable[Problem]) -> None:
-        self.state, self._history = state, history
+        self.state = state
+        self._history = history
         self._admission = Admission.from_reports(state)
         self._by_node = {node: RowKey(it.key) for it in down for node in it.nodes}
 
@@ -266,7 +267,8 @@ class Outages:
 
     def _lacked(self, failure: CurrentFailure) -> Sequence[str]:
         """Return the nodes of which the run lacked one."""
-        run, silence = failure.run, failure.entry.silence
+        run = failure.run
+        silence = failure.entry.silence
         if silence:
             return [silence.node]
         if run.reason not in (Reason.NODE_DOWN, Reason.UNREPORTED, Reason.NO_TARGET):

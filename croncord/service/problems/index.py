@@ -66,7 +66,8 @@ class ProblemIndex:
 
     def of_cluster(self, caller: Caller | None, tags: Collection[str]) -> list[Problem]:
         """Return the part of `visible` that `of_job` lacks."""
-        state, found = self._replica.state, []
+        state = self._replica.state
+        found = []
         for problem in self._source.of_cluster(state, self._now()):
             redact = KINDS[problem.kind].redact
             seen = redact(state, caller, problem) if caller and redact else problem
@@ -97,7 +98,8 @@ class ProblemIndex:
                 self._changed[job_id] = None
 
     def _examine(self, limit: int) -> None:
-        state, now = self._replica.state, self._now()
+        state = self._replica.state
+        now = self._now()
         for _ in range(min(limit, len(self._changed))):
             job_id, _none = self._changed.popitem(last=False)
             job = state.jobs.get(job_id)
@@ -111,7 +113,8 @@ class ProblemIndex:
             for it in found:
                 self._groups[_group(it)][job_id] = it
             if found:
-                self._by_job[job_id], self.stamps[job_id] = found, stamp
+                self._by_job[job_id] = found
+                self.stamps[job_id] = stamp
 
 
 def _group(problem: Problem) -> Group:

@@ -168,7 +168,8 @@ def _unowned_entries(state: ClusterState, _now: datetime) -> Iterator[Problem]:
 
 
 def _unowned_entry(state: ClusterState, adoption: Adoption, job: Job) -> Problem | None:
-    node, is_adopted = adoption.node, adoption.phase == "adopted"
+    node = adoption.node
+    is_adopted = adoption.phase == "adopted"
     if job.id in state.jobs:
         is_pinned = job.spec.target.nodes == (node,)
         applies = adoption.is_unconfirmed or (is_adopted and is_pinned and not job.spec.paused)

@@ -63,8 +63,10 @@ class LastingChecks:
 
     async def changes(self) -> list[Change]:
         """Run the checks, and return what differs from the stored problems."""
-        consistency, without_node = await self._compare_members(), await self._scan_jobs()
-        state, now = self._services.replica.state, self._clock.now()
+        consistency = await self._compare_members()
+        without_node = await self._scan_jobs()
+        state = self._services.replica.state
+        now = self._clock.now()
         without_node = {key: it for key, it in without_node.items() if key in state.jobs}
         faults = Faults(state, self._services.cluster.facts(), consistency, without_node)
         elapsed, observed = self._time_since_last_look()
@@ -135,7 +137,8 @@ class LastingChecks:
 
 def _predates_upgrade(state: ClusterState, problem: ClusterProblem, now: datetime) -> bool:
     """Whether it is about an old job, of which a cluster can have many whose node is long gone."""
-    since, rule = CHECKED_SINCE.of(state).get(""), _rule_of(problem.key)
+    since = CHECKED_SINCE.of(state).get("")
+    rule = _rule_of(problem.key)
     if since is None or rule.scope != "job":
         return False
     if problem.job_id and state.jobs[problem.job_id].updated_at > since:

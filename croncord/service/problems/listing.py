@@ -38,7 +38,8 @@ class ProblemList:
 
     def of_job(self, state: ClusterState, job: Job, now: datetime) -> list[Problem]:
         """Return the problems with the job's runs. That of its adoption is in `of_cluster`."""
-        stamp, known = ProblemChanges.stamp(state, job, now), self._of_jobs.get(job.id)
+        stamp = ProblemChanges.stamp(state, job, now)
+        known = self._of_jobs.get(job.id)
         if known is None or known[0] != stamp:
             found = (it.of_job(state, job, now) for it in KINDS.values() if it.of_job)
             known = stamp, [_with_acknowledgment(state, it) for it in found if it]

@@ -56,7 +56,8 @@ class NotificationStatus:
     """Serves one request, which reads the deliveries at most once."""
 
     def __init__(self, state: ClusterState, caller: Caller) -> None:
-        self._state, self._caller = state, caller
+        self._state = state
+        self._caller = caller
 
     def of(self, problem: Problem) -> Notified:
         job = notified_job(self._state, problem.job_id)

@@ -32,7 +32,8 @@ def channel_problem(state: ClusterState, name: str, now: datetime) -> Problem | 
     problem = partial(
         Problem, key=f"channel/{name}", name=f"the channel {name}", path="/settings/notifications"
     )
-    errors, backlog = CHANNEL_ERRORS.of(state).get(name), BACKLOGS.of(state).get(name)
+    errors = CHANNEL_ERRORS.of(state).get(name)
+    backlog = BACKLOGS.of(state).get(name)
     queued = chain(state.deliveries.alerts(name), state.deliveries.routine(name))
     tried = [it for it in queued if it.attempts]
     if errors and errors.count >= FAILS_AFTER and not _has_taken_others(errors, tried):
@@ -77,7 +78,8 @@ def _rejection_detail(rejected: list[Delivery], backlog: Backlog | None) -> str:
 
 
 def _backlog_detail(state: ClusterState, name: str, backlog: Backlog) -> str:
-    alerts, routine = len(state.deliveries.alerts(name)), len(state.deliveries.routine(name))
+    alerts = len(state.deliveries.alerts(name))
+    routine = len(state.deliveries.routine(name))
     advice = (
         "Route fewer jobs to it, or use a channel with the style `changes`."
         if alerts > routine

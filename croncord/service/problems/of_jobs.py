@@ -88,7 +88,8 @@ def _is_held_back(state: ClusterState, job: Job, failure: OpenFailure) -> bool:
     """Whether `notify.after_failures` has kept a failed run from all channels."""
     # An upgrade or a skipped run can complete the count without an event. Chats then wait for the
     # next failure too, so that they agree with pagers.
-    alerts, wanted = state.watches.get(job.id, _NOTHING).trouble, kinds_of(job, state.notify_rule)
+    alerts = state.watches.get(job.id, _NOTHING).trouble
+    wanted = kinds_of(job, state.notify_rule)
     is_counted = any(it in wanted for it in alerts.values())
     return is_below_threshold(job, failure.work, failure.count if is_counted else 1)
 
@@ -143,7 +144,8 @@ def too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     found = overdue_run(state, job, now)
     if found is None:
         return None
-    (since, run_id), seconds = found, job.spec.notify.too_long_seconds or 0
+    since, run_id = found
+    seconds = job.spec.notify.too_long_seconds or 0
     summary = f"has been running for more than {span(seconds)}"
     problem = _of_job(state, job, "too_long", "too_long", summary)
     path = f"/runs/{run_id}" if run_id else problem.path

@@ -38,7 +38,8 @@ class Rows(NamedTuple):
 
     def find(self, row_id: str, *, acknowledged: bool) -> ProblemRow | None:
         """Prefer the row in that state, since a cause can have one in each."""
-        first, second = self.open, self.acknowledged
+        first = self.open
+        second = self.acknowledged
         if acknowledged:
             first, second = second, first
         return next((it for it in (*first, *second) if it.id == row_id), None)
@@ -61,7 +62,8 @@ class _Reader:
         self.with_acknowledgment: set[str] = set()
         """The subjects that have an acknowledged problem."""
         self.changed: set[str] = set()
-        self.changed_failures, self.changed_problems = ChangedKeys(), ChangedKeys()
+        self.changed_failures = ChangedKeys()
+        self.changed_problems = ChangedKeys()
 
     def put(self, subject: str, problems: Sequence[Problem], placed: Placed) -> None:
         self.grouping.put(subject, placed)
@@ -102,7 +104,8 @@ class ProblemRows:
 
     def _reader(self, wanted: _Selection, down: Sequence[Problem]) -> _Reader:
         """Start from nothing after a change that can move the failures of any job."""
-        state, (caller, tags, job_id) = self._state_client.state, wanted
+        state = self._state_client.state
+        caller, tags, job_id = wanted
         key = "problem rows", visibility_key(caller), caller.role, caller.scopes, tags, job_id
         outages = (down, state.nodes.digest, state.secrets.digest) if down else None
         definitions = self._failures.depends_on_other_jobs(caller) and state.definitions_stamp

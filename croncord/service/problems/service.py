@@ -61,7 +61,8 @@ class ProblemService:
 
     async def find(self, caller: Caller, query: ops.ProblemsQuery) -> Problems:
         caller.require("viewer")
-        kinds, index = values_of(query.kind), self._state_client.problem_index
+        kinds = values_of(query.kind)
+        index = self._state_client.problem_index
         if any(it not in KINDS for it in kinds):
             raise Invalid([FieldError("kind", f"must be one of {', '.join(KINDS)}")])
         state = await self._state_client.read(stale=bool(query.stale))
@@ -87,8 +88,10 @@ class ProblemService:
     async def _view(
         self, caller: Caller, problem: Problem, status: NotificationStatus
     ) -> ops.OpenProblem:
-        state, known = self._state_client.state, problem.acknowledgment
-        job, notified = state.jobs.get(problem.job_id), status.of(problem)
+        state = self._state_client.state
+        known = problem.acknowledgment
+        job = state.jobs.get(problem.job_id)
+        notified = status.of(problem)
         view = ops.OpenProblem.of(
             problem,
             label=label_of(problem),
@@ -124,7 +127,9 @@ class ProblemService:
     async def acknowledge(
         self, caller: Caller, given: ops.AcknowledgeProblems
     ) -> ops.ChangedProblems:
-        body, now, changed = given.body, self._state_client.now(), []
+        body = given.body
+        now = self._state_client.now()
+        changed = []
         for it in await self._select(caller, body):
             job = self._state_client.state.jobs.get(it.job_id)
             until = end_time(body.quiet, job.spec.timezone if job else "UTC", now)
@@ -176,7 +181,8 @@ class ProblemService:
     async def unacknowledge(
         self, caller: Caller, given: ops.UnacknowledgeProblems
     ) -> ops.ChangedProblems:
-        selected, changed = await self._select(caller, given.body), []
+        selected = await self._select(caller, given.body)
+        changed = []
         jobs = {it.job_id: it.name for it in selected if it.kind == "failure"}
         for job_id, name in (jobs or self._job_with_given_up_work(caller, given.body)).items():
             change = FailureChange(body=FailureSelection(job=job_id))

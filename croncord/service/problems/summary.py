@@ -38,7 +38,8 @@ def title(found: Problems) -> str:
         if total and total == count(found, "failure"):
             return f"{plural(total, 'job')} {'is' if total == 1 else 'are'} still failing"
         return plural(total, "acknowledged problem") if total else ""
-    nouns, total = {KINDS[it].noun for it in new}, count(found, acknowledged=False)
+    nouns = {KINDS[it].noun for it in new}
+    total = count(found, acknowledged=False)
     noun = nouns.pop() if len(nouns) == 1 else "problem"
     if noun == "job" and len(new) > 1:
         total = len({it.job_id for problems in new.values() for it in problems})
@@ -51,8 +52,10 @@ def counts_by_kind(found: Problems) -> tuple[ProblemCount, ...]:
         if name in counts:
             continue
         critical = [it for it in problems if it.is_critical]
-        kind, first = KINDS[name], min(critical or problems, key=attrgetter("name"))
-        total, acknowledged = count(found, name), count(found, name, acknowledged=True)
+        kind = KINDS[name]
+        first = min(critical or problems, key=attrgetter("name"))
+        total = count(found, name)
+        acknowledged = count(found, name, acknowledged=True)
         message = f"{first.name} {first.summary}"
         message += f" (and {total - 1} more like it)" if total > 1 else ""
         message += " (acknowledged)" if acknowledged == total else ""

@@ -53,7 +53,8 @@ class RunContextService:
         context = replace(context, next_success=_related(await successes.after(run)))
         version: int | None
         if success := await successes.before(run):
-            succeeded_at, version = success.finished_at, success.job_version
+            succeeded_at = success.finished_at
+            version = success.job_version
             failures = [await runs(it).after(success) for it in BROKEN_STATES]
         elif not node and (succeeded_at := _pruned_success(state, run)):
             saved = state.versions.current_at(run.job_id, succeeded_at)

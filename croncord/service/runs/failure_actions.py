@@ -48,10 +48,12 @@ class FailureActions:
         self, caller: Caller, job_id: str, *, note: str, until: datetime | None, any_error: bool
     ) -> ops.FailureReport:
         """Set these terms for all of the job's listed failures. The report has those that change."""
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
 
         def changes(failure: CurrentFailure) -> bool:
-            entry, known = failure.entry, failure.entry.acknowledgment
+            entry = failure.entry
+            known = failure.entry.acknowledgment
             if known is None:
                 return True
             if not is_failing(state, entry, now):
@@ -223,7 +225,8 @@ class FailureActions:
         )
 
     async def _repeat(self, caller: Caller, failure: CurrentFailure, last: Run) -> RunView:
-        work, state = failure.entry.work, self._state_client.state
+        work = failure.entry.work
+        state = self._state_client.state
         is_for_job = not (work.item or work.node)
         is_alone = not last.group or last.shard_count == 1
         # The job's failure outlasts the node of its last try, such as one chosen with `--node`.

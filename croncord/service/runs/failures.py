@@ -76,7 +76,8 @@ class FailureService:
 
     async def gives_up(self, by_run: Mapping[str, CurrentFailure]) -> bool:
         """Whether `would_give_up` is true of any. Usually it is of none, so that is cached."""
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         tables = state.nodes.digest, PAUSE_DETAILS.of(state).digest
         stamp = state.level, state.definitions_stamp, tables, now.timestamp() // 60
         size = _ROUTINE_BYTES * len(state.failures)
@@ -118,8 +119,11 @@ class FailureService:
         )
 
     def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
-        job, entry, message = failure.job, failure.entry, self._message(caller, failure)
-        run, acknowledgment = entry.run, entry.acknowledgment
+        job = failure.job
+        entry = failure.entry
+        message = self._message(caller, failure)
+        run = entry.run
+        acknowledgment = entry.acknowledgment
         state = self._state_client.state
         return ops.FailureView(
             run=run.id,
@@ -164,7 +168,8 @@ class FailureService:
         if source is None:
             return ""
         # The state is the stamp, because a late result corrects a lost run.
-        cache, key = self._state_client.cache, ("error", source.id)
+        cache = self._state_client.cache
+        key = ("error", source.id)
         message: str | None = cache.find(key, source.state)
         if message is not None:
             return message
@@ -189,7 +194,8 @@ class FailureService:
         return self._mask(run).detail(redact_run(state, self._run_history, caller, run).detail)
 
     def _work(self, failure: OpenFailure) -> str:
-        text, run_id = failure.work.text, failure.run.id
+        text = failure.work.text
+        run_id = failure.run.id
         if not text:
             return ""
         run = self._record(run_id)

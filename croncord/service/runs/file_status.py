@@ -17,7 +17,8 @@ _FRESH_SECONDS: Final = 15
 def file_status(
     state: ClusterState, run: Run, condition: Condition, node_reports: Sequence[NodeReport]
 ) -> str:
-    wait, job = run.wait, state.job_version(run.job_id, run.job_version)
+    wait = run.wait
+    job = state.job_version(run.job_id, run.job_version)
     if wait is None or wait.since is None or job is None:
         return STATUS_TEXTS["unchecked"]
     if not wait.needs_file_checks:
@@ -28,7 +29,8 @@ def file_status(
     nodes: dict[str, list[str]] = {}
     for node in state.nodes.values():
         if node.up and run.required_node in ("", node.name) and checks_files(state, job, node):
-            files, status = reported.get(node.name), "unchecked"
+            files = reported.get(node.name)
+            status = "unchecked"
             if files is not None and files.newest_wait >= wait.since:
                 status = files.exceptions.get(key, files.usual)
             nodes.setdefault(STATUS_TEXTS.get(status, "not ready"), []).append(node.name)

@@ -38,7 +38,8 @@ class GroupHistory:
 
     def to_resume(self, run: Run) -> tuple[Run, GroupRepetition]:
         """Select all members whose work is not done. Raises Conflict."""
-        current, undone = self._current(run), self._undone
+        current = self._current(run)
+        undone = self._undone
         if not undone:
             raise Conflict(
                 "there is nothing left to rerun: all runs of the group succeeded",

@@ -90,7 +90,8 @@ async def page_in_event_order(
         return await read(SAME_TIME_MAX, "", since=run.nominal_time, until=until)
 
     if last is None:
-        rows, older = [], await read(limit, "")
+        rows = []
+        older = await read(limit, "")
     else:
         rows = [run for run in await at_time_of(last) if list_order(run) < list_order(last)]
         older = await read(limit, "", until=last.nominal_time)
@@ -127,7 +128,8 @@ class RunScan:
 
     async def next_batch(self, size: int) -> list[Run] | None:
         """Return the matching runs among the next `size`, possibly none; None at the end."""
-        state, active = self._state, self._active
+        state = self._state
+        active = self._active
         end = bisect_left(active, self.before) if self.before else len(active)
         page = await self._run_history.paced_page(self._where, limit=size, before=self.before)
         stored = {run.id: run for run in page}

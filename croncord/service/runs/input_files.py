@@ -70,10 +70,13 @@ class InputFileService:
             await self._logs.delete([key])
 
     async def _keep(self, key: LogKey, files: Files) -> InputFiles:
-        frames, kept, size = FullFrames(), [], 0
+        frames = FullFrames()
+        kept = []
+        size = 0
         at = await self._logs.open(key, started_at=self._state_client.now())
         for parameter, file in files.items():
-            digest, begun = hashlib.sha256(), size
+            digest = hashlib.sha256()
+            begun = size
             async with aclosing(file.pieces) as pieces:
                 async for piece in pieces:
                     size += len(piece)

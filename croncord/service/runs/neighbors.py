@@ -57,7 +57,8 @@ class Neighbors:
             if in_first_half := await self._newest_time(since, middle):
                 time = in_first_half
             else:
-                since, time = middle, earlier
+                since = middle
+                time = earlier
         return self._first(await self._at(time))
 
     async def _newest_time(self, since: datetime | None, until: datetime | None) -> datetime | None:

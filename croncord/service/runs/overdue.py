@@ -38,7 +38,8 @@ def stranded_runs(
 def _stranded(
     state_client: StateClient, caller: Caller | None, node_reports: Sequence[NodeReport]
 ) -> Iterator[StrandedRun]:
-    state, leader = state_client.state, state_client.leader()
+    state = state_client.state
+    leader = state_client.leader()
     if leader is None or state.paused:
         return
     since = state_client.now() - AFTER

@@ -88,7 +88,8 @@ def _encrypt_secrets(
     values: Mapping[str, str], declared: Mapping[str, Parameter], vault: Vault | None
 ) -> tuple[dict[str, str], dict[str, GivenSecret]]:
     """Separate the plain values from the secret ones. An empty secret counts as omitted."""
-    plain, secrets = {}, {}
+    plain = {}
+    secrets = {}
     for name, value in values.items():
         if declared[name].kind != "secret":
             plain[name] = value

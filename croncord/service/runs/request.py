@@ -99,7 +99,8 @@ class RepeatedRuns:
         The request is not validated again: its time may have passed, or the job may have changed.
         """
         state = self._state_client.state
-        run_id, digest = state.keys[f"{job.id}/{key}"], state.request_digests.get(f"{job.id}/{key}")
+        run_id = state.keys[f"{job.id}/{key}"]
+        digest = state.request_digests.get(f"{job.id}/{key}")
         checksums = await read_checksums(files)
         if digest:
             is_same = digest in request.digests(self._vault, key, checksums)

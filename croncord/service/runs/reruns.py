@@ -151,7 +151,8 @@ class RerunService:
         if on_all_nodes:
             run = _for_whole_job(run)
         require_variables(self._state_client.state, caller, job, run.environment)
-        state, now = self._state_client.state, self._state_client.now()
+        state = self._state_client.state
+        now = self._state_client.now()
         require_same_user(state, job, run)
         target = run.target if is_in_target(job.spec.target, state.nodes, run.target) else ""
         if (run.upstream or run.group) and run.is_open:
@@ -269,8 +270,11 @@ class RerunService:
         group: GroupRepetition | None = None,
     ) -> RunView:
         state = self._state_client.state
-        inherited, ends, new_files = NOTHING_INHERITED, None, {}
-        listed, members = None, run.upstream_members
+        inherited = NOTHING_INHERITED
+        ends = None
+        new_files = {}
+        listed = None
+        members = run.upstream_members
         fruitless: set[str] = set()
         if job := state.jobs.get(run.job_id):
             run, group = _on_current_target(state, job, run, group)
@@ -286,7 +290,8 @@ class RerunService:
             raise _superseded(rows)
         fruitless = fruitless_reruns(run, rows)
         rows = [it for it in rows if it.id not in fruitless]
-        listed, members = upstream_item_list(state, run, rows), upstream_members(run, rows)
+        listed = upstream_item_list(state, run, rows)
+        members = upstream_members(run, rows)
         if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
             ends = _ends(state, rows)
         value = await self._state_client.propose(

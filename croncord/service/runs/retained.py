@@ -61,7 +61,8 @@ async def retention_notice(
     The API returns it in the field `retention` of run lists and log searches. The CLI prints it to
     stderr.
     """
-    state, (ref, job_ids) = client.state, selection
+    state = client.state
+    ref, job_ids = selection
     if ref:
         cutoffs = [
             (cutoff, job_id)

@@ -96,7 +96,9 @@ class RunService:
 
     @implements(LIST_RUNS)
     async def list(self, caller: Caller, query: RunsQuery) -> RunPage:
-        skipped, limit, cursor = query.skipped, query.limit, query.cursor
+        skipped = query.skipped
+        limit = query.limit
+        cursor = query.cursor
         caller.require("viewer")
         _check_query(query)
         cluster_state = await self._state_client.read(stale=bool(query.stale))
@@ -152,7 +154,8 @@ class RunService:
             listed_states,
             since=page_since,
         )
-        reported, cache = self._progress(), self._cache_for(job, limit)
+        reported = self._progress()
+        cache = self._cache_for(job, limit)
         return RunPage(
             items=[
                 _kept_view(cache, cluster_state, _with_progress(run, reported))
@@ -281,7 +284,8 @@ class RunService:
 
     async def job_names(self, caller: Caller, text: str, tags: Values, limit: int) -> Sequence[str]:
         """Return up to `limit` job names that contain `text`, as suggestions. Reads the local state."""
-        state, names = self._state_client.state, []
+        state = self._state_client.state
+        names = []
         job_ids = job_ids_with_tags(state, caller, values_of(tags))
         async for job in jobs_named_like(state, job_ids, text):
             names.append(job.name)
@@ -406,7 +410,8 @@ class RunService:
             raise Conflict(
                 f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."
             )
-        node, note = run.node, request.body.note
+        node = run.node
+        note = request.body.note
         finished: tuple[str, ...] = await self._state_client.propose(
             lambda at: FinishRuns(
                 at=at,

@@ -30,7 +30,8 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
 
 def series_view(series: Series) -> SeriesView:
     ticks = series.ticks
-    jobs, reasons = {run.job for run in ticks}, {run.reason for run in ticks}
+    jobs = {run.job for run in ticks}
+    reasons = {run.reason for run in ticks}
     return SeriesView(
         after=series.after,
         count=len(ticks),

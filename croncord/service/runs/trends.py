@@ -65,7 +65,8 @@ class Trend:
 
     def add_metrics(self, bucket: Bucket, run: Run) -> None:
         values = bucket.failed if run.state in BROKEN_STATES else bucket.succeeded
-        bucket.run_id, metrics = run.id, run.messages.metrics
+        bucket.run_id = run.id
+        metrics = run.messages.metrics
         if not (self.has_more_names or self.names.issuperset(metrics)):
             self._add_names(sorted(metrics.keys() - self.names))
         for name in self.charted:
@@ -81,7 +82,8 @@ class Trend:
 
 async def latest_trend(history: RunHistory, job: Job, first_metric: str = "") -> Trend:
     """Return the newest runs, with a bucket for each scheduled time."""
-    trend, where = Trend(first_metric), RunFilter(job_id=job.id, skipped=False)
+    trend = Trend(first_metric)
+    where = RunFilter(job_id=job.id, skipped=False)
     async for run in _newest_first(history, where, _LATEST_RECORDS_MAX):
         if not _is_charted(run):
             continue

@@ -73,7 +73,8 @@ def obstacle(
 
 
 def _of_date(state: ClusterState, job: Job, day: AwaitedDay, caller: Caller | None) -> Obstacle:
-    result, blocker = date_result(state, job.id, day.date), blocker_of(state, job, day)
+    result = date_result(state, job.id, day.date)
+    blocker = blocker_of(state, job, day)
     if blocker is not None and blocker.job.id != job.id:
         if caller is None or not sees(caller, blocker.job):
             return Obstacle("an upstream job that you cannot access has not finished that date")

@@ -75,7 +75,8 @@ def workflow_records(
     state_client: StateClient, run_history: RunHistory, run: Run
 ) -> WorkflowRecords:
     """Return the records of the workflow run that a run belongs to. Checks no permission."""
-    state, key = state_client.state, ("workflow records", run.flow_id)
+    state = state_client.state
+    key = ("workflow records", run.flow_id)
     stamp = workflow_stamp(state, run_history, run.flow_id)
     records: WorkflowRecords | None = state_client.cache.find(key, stamp)
     if records is None:

@@ -44,7 +44,8 @@ _DURATION_SAMPLES_MIN: Final = 3
 _DURATION_SAMPLES_MAX: Final = 30
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
-WAITING, NOT_STARTED = "waiting", "not_started"
+WAITING = "waiting"
+NOT_STARTED = "not_started"
 
 
 class _Outline(NamedTuple):
@@ -135,7 +136,8 @@ class WorkflowService:
         return workflow_records(self._state_client, self._run_history, run)
 
     async def _outline(self, caller: Caller, run: Run) -> _Outline:
-        state, cache = self._state_client.state, self._state_client.cache
+        state = self._state_client.state
+        cache = self._state_client.cache
         key = ("workflow outline", run.flow_id, visibility_key(caller))
         stamp = workflow_stamp(state, self._run_history, run.flow_id)
         outline: _Outline | None = cache.find(key, stamp)
@@ -146,7 +148,8 @@ class WorkflowService:
         return outline
 
     async def _outline_of(self, caller: Caller, records: WorkflowRecords) -> _Outline:
-        rows, jobs = records.runs, records.jobs
+        rows = records.runs
+        jobs = records.jobs
         await checkpoint()
         whole = shown = records.outcome
         if not sees_all(caller):
@@ -204,7 +207,8 @@ class WorkflowService:
         )
 
     def _waits(self, state: ClusterState, caller: Caller, run: Run) -> str:
-        now, leader = self._state_client.now(), self._state_client.leader()
+        now = self._state_client.now()
+        leader = self._state_client.leader()
         shown = redact_wait(state, caller, run)
         step = waits_for(state, shown, now, leader, self._node_reports(), caller=caller)
         return redact_text(state, self._run_history, caller, step.text)
@@ -237,7 +241,8 @@ def _part(
     step: StepOutcome, job: Job | None, names: Collection[str], succeeded: set[str]
 ) -> FlowPart:
     """Return a step of the outline; `names` are the jobs of all steps, `succeeded` run IDs."""
-    group, stops = step.group, []
+    group = step.group
+    stops = []
     if group is None:
         state = WAITING if step.result == "open" else NOT_STARTED
     else:

@@ -124,14 +124,17 @@ def _apply_changes(
 def _continue_job(
     state: ClusterState, command: Command, change: AdoptionChange, *, was_stopped: bool
 ) -> list[Run]:
-    job_id, at, by = change.adoption.key, command.at, change.adoption.requested_by
+    job_id = change.adoption.key
+    at = command.at
+    by = change.adoption.requested_by
     rows: list[Run] = []
     if change.paused is not None:
         rows += PauseJob(at=at, by=by, job_id=job_id, paused=change.paused).apply(state).rows
     if not was_stopped:
         return rows
     if change.decisions:
-        job, due = state.jobs[job_id], min(it.nominal_time for it in change.decisions)
+        job = state.jobs[job_id]
+        due = min(it.nominal_time for it in change.decisions)
         state.put_job(replace(job, next_due=due))
         decided = JobDecisions(
             job_id=job_id,

@@ -83,7 +83,9 @@ class RescheduleJobs(
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Apply the next scheduled times computed by the leader; the value is the job IDs."""
-        at, rows, jobs = self.at, list[Run](), list[str]()
+        at = self.at
+        rows = list[Run]()
+        jobs = list[str]()
         for tick in self.jobs:
             job = state.jobs.get(tick.job_id)
             if job is None or calendar_revision(state, job.spec) != tick.calendar_revision:

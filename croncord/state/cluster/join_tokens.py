@@ -34,7 +34,8 @@ class PutJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="PutJoinTo
         return Outcome(self.token)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        token, until = self.token, iso_utc(self.token.expires_at)
+        token = self.token
+        until = iso_utc(self.token.expires_at)
         detail = (
             f"allowed uses {'unlimited' if token.is_reusable else token.uses_left}; role {token.role}; "
             f"expires {until}"
@@ -85,7 +86,8 @@ class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
 
     def apply(self, state: ClusterState) -> Outcome[NodeRole]:
         """Consume one use of the token and admit the node; the value is the role to request."""
-        role, token = self.role, None
+        role = self.role
+        token = None
         if self.token_id:
             token = state.join_tokens.get(self.token_id)
             if token is None or token.expires_at <= self.at:

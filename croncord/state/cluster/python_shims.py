@@ -29,7 +29,8 @@ class PythonShimTargets:
     def update(self, state: ClusterState) -> bool:
         """Examine the jobs that have changed, and return whether that has added a target."""
         if state.jobs is not self._watched:  # a snapshot has replaced the state
-            self._watched, self._changed = state.jobs, set(state.jobs)
+            self._watched = state.jobs
+            self._changed = set(state.jobs)
             state.jobs.watch(self._changed)
         before = len(self._names), len(self._by_labels)
         for job in filter(None, map(state.jobs.get, self._changed)):

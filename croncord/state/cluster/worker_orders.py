@@ -150,7 +150,8 @@ class OrderTracker:
         return run is not None and (run.delegated_to, run.attempt) == (self.name, key.attempt)
 
     def _delegation_news(self, state: ClusterState) -> DelegationNews | None:
-        now, sent = state.delegations.of_node(self.name), self._delegations or {}
+        now = state.delegations.of_node(self.name)
+        sent = self._delegations or {}
         if now == self._delegations:
             return None
         is_whole = self._delegations is None or not sent.keys() <= now.keys()
@@ -226,11 +227,13 @@ class OrderChanges:
         for_all = (state.level, state.worker_policies.digest, members)
         if for_all != self._for_all:
             found.update(self._run_ids)
-        self._for_runs, self._for_all = for_runs, for_all
+        self._for_runs = for_runs
+        self._for_all = for_all
         return found
 
     def _watch(self, state: ClusterState) -> None:
-        self._state, self._for_all = state, ()
+        self._state = state
+        self._for_all = ()
         state.open_runs.watch(self._changed_runs)
         state.lost.watch(self._changed_runs)
         state.nodes.watch(self._changed_nodes)
@@ -238,7 +241,8 @@ class OrderChanges:
         state.delegations.watch(self._changed_delegations)
 
     def _concerned(self, state: ClusterState) -> set[OrderTracker]:
-        found, names = set(self._waiting), set(self._changed_nodes)
+        found = set(self._waiting)
+        names = set(self._changed_nodes)
         names.update(key.rpartition("/")[2] for key in self._changed_delegations)
         for run_id in self._changed_runs:
             found.update(self._by_run.get(run_id, ()))
@@ -312,7 +316,8 @@ def state_of(orders: Orders, before: ClusterState) -> ClusterState:
     for job in orders.jobs:
         others = (each for each in state.versions.get(job.id, ()) if each.version != job.version)
         state.versions[job.id] = (*others, job)
-    state.jobs, state.delegations = before.jobs, before.delegations
+    state.jobs = before.jobs
+    state.delegations = before.delegations
     if orders.delegations is not None:
         _take_delegations(state, orders.delegations)
     delegated = state.delegations.of_node(orders.node.name)

@@ -77,7 +77,9 @@ class ShareZoneRules(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="S
         """Store the rules; the value describes the updates that change offsets."""
         if self.node in state.nodes:
             state.nodes[self.node] = replace(state.nodes[self.node], tzdata=self.tzdata)
-        until, changed, zones = _scheduled_until(state, self.at), list[str](), list[str]()
+        until = _scheduled_until(state, self.at)
+        changed = list[str]()
+        zones = list[str]()
         for it in self.updates:
             if ZONE_RULES.of(state).get(it.zone) != it.replaces:  # another member was faster
                 continue

@@ -114,7 +114,8 @@ def release(state: ClusterState, job_id: str, deadline: datetime | None, at: dat
     alert is open. A job that was deleted meanwhile sends nothing. Alertmanager gets the late
     failures only while the job still fails.
     """
-    job, held = state.jobs.get(job_id), LATE_REPORTS.of(state).pop(job_id, None)
+    job = state.jobs.get(job_id)
+    held = LATE_REPORTS.of(state).pop(job_id, None)
     if job is None or held is None:
         return
     if deadline is not None:

@@ -50,7 +50,9 @@ def expect(
     command: Command,
 ) -> list[Run]:
     """Store a new pending record, and the earlier times that it stands for, as unreported."""
-    job, target, time = state.jobs[row.job_id], owner.terms.target, row.nominal_time
+    job = state.jobs[row.job_id]
+    target = owner.terms.target
+    time = row.nominal_time
     shard = (row.shard_index, row.shard_count) if row.target else owner.shard
     row = replace(
         row,
@@ -135,7 +137,8 @@ class ExpireReports(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireR
 
     def _is_explained(self, state: ClusterState, run: Run) -> bool:
         name = run.delegated_to
-        node, owner = state.nodes.get(name), state.delegations.of_job(run.job_id).get(name)
+        node = state.nodes.get(name)
+        owner = state.delegations.of_job(run.job_id).get(name)
         if node is None or not node.up or owner is None:
             return False
         waited = self.at - max(run.due_at, run.decided_at)

@@ -37,7 +37,8 @@ _AUTONOMOUS_LEVEL = 6
 
 def why_not_delegated(state: ClusterState, job: Job, node: Node) -> str:
     """Return why the node must not start the job by itself; empty if it should."""
-    adoption, name = ADOPTIONS.of(state).get(job.id), node.name
+    adoption = ADOPTIONS.of(state).get(job.id)
+    name = node.name
     is_moving = adoption is not None and (adoption.is_moving or adoption.is_stopped)
     causes = (
         (not job.spec.autonomous or cluster_fields(job.spec), "the job is not autonomous"),
@@ -134,7 +135,8 @@ def _begin(state: ClusterState, job: Job, names: Collection[str], command: Comma
 
 def _shards(state: ClusterState, job: Job) -> dict[str, tuple[int, int]]:
     """Return the shards by node. The key suffices only if some node may run the job."""
-    known, key = state.nodes.index.shards, repr((job.spec.target, job.trusted_tags))
+    known = state.nodes.index.shards
+    key = repr((job.spec.target, job.trusted_tags))
     if key not in known:
         nodes = expected_nodes(job, state)
         known[key] = {it.name: (index, len(nodes)) for index, it in enumerate(nodes)}
@@ -175,7 +177,8 @@ def may_go_elsewhere(state: ClusterState, job: Job, run: Run, name: str) -> bool
 
 def _review(state: ClusterState, owner: Delegation, command: Command) -> list[Run]:
     """Update, recall or reclaim a delegation whose job or node has changed. Return lost records."""
-    job, node = state.jobs.get(owner.job_id), state.nodes.get(owner.node)
+    job = state.jobs.get(owner.job_id)
+    node = state.nodes.get(owner.node)
     if _is_node_gone(state, owner) or state.job_or_deleted(owner.job_id) is None:
         return _reclaim(state, owner, command)
     if node and _has_joined_again(owner, node):
@@ -204,7 +207,8 @@ def _is_node_gone(state: ClusterState, owner: Delegation) -> bool:
 
 def _outlasts_recovery(state: ClusterState, owner: Delegation) -> bool:
     """Whether `cluster recover` has abandoned the node, and no user has moved the job since."""
-    removal, job = state.removed.get(owner.disk), state.jobs.get(owner.job_id)
+    removal = state.removed.get(owner.disk)
+    job = state.jobs.get(owner.job_id)
     if not (removal and removal.by == BY_RECOVER and job):
         return False
     target = job.spec.target
@@ -273,7 +277,8 @@ class ReclaimJob(Command[Job], frozen=True, kw_only=True, tag="ReclaimJob"):
     nodes: tuple[Name, ...]
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
-        job, owners = state.job_or_deleted(self.job_id), state.delegations.of_job(self.job_id)
+        job = state.job_or_deleted(self.job_id)
+        owners = state.delegations.of_job(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
         names = sorted(owners.keys() & self.nodes)

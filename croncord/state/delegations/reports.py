@@ -76,7 +76,8 @@ class ReportRuns(Command[tuple[Event, ...]], frozen=True, kw_only=True, tag="Rep
             return refuse("conflict", f"another process runs as {self.node}")
         if not node.up:  # the leader would mark its runs as lost
             return refuse("conflict", f"the leader has not heard from {self.node} yet")
-        rows, events = list[Run](), list[Event]()
+        rows = list[Run]()
+        events = list[Event]()
         for report in self.reports:
             owner = state.delegations.of_job(report.job_id).get(self.node)
             job = state.job_or_deleted(report.job_id)

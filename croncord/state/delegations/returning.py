@@ -55,7 +55,8 @@ def keep_for_return(state: ClusterState, ended: Iterable[Delegation], at: dateti
 
 def resume_former(state: ClusterState, job_id: str, names: Iterable[str], at: datetime) -> None:
     """Bring back the job's delegations to removed nodes, if nodes of those names have joined."""
-    table, job = OF_REMOVED_NODES.of(state), state.jobs.get(job_id)
+    table = OF_REMOVED_NODES.of(state)
+    job = state.jobs.get(job_id)
     if not table or job is None:
         return
     for node in filter(None, map(state.nodes.get, sorted(names))):

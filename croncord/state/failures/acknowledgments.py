@@ -69,7 +69,8 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "failure.unacknowledge" if self.undo else "failure.acknowledge"
-        scope, terms = "any error" if self.any_error else "", audit_detail(self.until, self.note)
+        scope = "any error" if self.any_error else ""
+        terms = audit_detail(self.until, self.note)
         detail = "; ".join(filter(None, (f"run {self.run_id}", scope, terms)))
         return job_audit(state, self.job_id, action, detail)
 

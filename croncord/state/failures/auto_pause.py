@@ -37,7 +37,8 @@ def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: boo
     if is_overtaken(state, job, run):
         return job.failures
     if is_per_node and run.shard_count > 1:
-        known, trigger = counted.get(job.id, ()), f"{run.flow_id}/{run.inherited.generation}"
+        known = counted.get(job.id, ())
+        trigger = f"{run.flow_id}/{run.inherited.generation}"
         if trigger in known:
             return job.failures
         counted[job.id] = (*known, trigger)[-_TRIGGERS_KEPT:]

@@ -81,7 +81,8 @@ def with_routine_noted(state: ClusterState, failure: OpenFailure, now: datetime)
 
 def is_routine(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
     """Whether a schedule will do the same work, apart from its date."""
-    job, work = state.jobs.get(failure.job_id), failure.work
+    job = state.jobs.get(failure.job_id)
+    work = failure.work
     if job is None or failure.is_overflow:
         return False
     if work.time is not None or (work.date is not None and failure.last_due is None):
@@ -100,7 +101,8 @@ def is_routine(state: ClusterState, failure: OpenFailure, now: datetime) -> bool
 
 def _scheduled_values(state: ClusterState, job: Job, now: datetime) -> Iterator[dict[str, str]]:
     """Yield the parameter values that the schedules of a job and of its upstream jobs start with."""
-    seen, pending = {job.id}, [job]
+    seen = {job.id}
+    pending = [job]
     while pending:
         step = pending.pop()
         if _is_retired(state, step, now):

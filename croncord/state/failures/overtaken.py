@@ -34,7 +34,8 @@ def is_overtaken(state: ClusterState, job: Job, run: Run) -> bool:
 
 def has_later_success(state: ClusterState, failure: OpenFailure, last: RunEntry) -> bool:
     """Whether the work was done by `last`, the newest success on its node, or by one before it."""
-    job, record = state.jobs[failure.job_id], state.run(last.id)
+    job = state.jobs[failure.job_id]
+    record = state.run(last.id)
     if failure.work.values == ANY or (record is None and _repeats_work(job, last, failure)):
         return True
     runs = [it for it in state.recent.get(job.id, ()) if not it.group]

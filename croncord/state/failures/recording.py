@@ -368,7 +368,8 @@ def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
 
 def _replaces_lane(run: Run, failure: OpenFailure) -> bool:
     """Whether it repeats the failed step after an upstream rerun on other nodes, as after a move."""
-    failed, lane = failure.run, run.inherited.lane
+    failed = failure.run
+    lane = run.inherited.lane
     is_later = failed.flow == run.flow_id and failed.generation < run.inherited.generation
     is_moved = failed.lane != lane and slots_overlap(failed.lane, lane)
     return is_later and is_moved
@@ -493,7 +494,8 @@ def _hold(state: ClusterState, job: Job, step: Run) -> None:
     lost = state.lost.get(step.upstream)
     if lost is None:
         return
-    held, key = HELD_STEPS.of(state), lost.group or lost.id
+    held = HELD_STEPS.of(state)
+    key = lost.group or lost.id
     held[key] = (*held.get(key, ()), new_failure(state, job, step))
     while len(held) > LOST_KEPT:
         del held[next(iter(held))]
@@ -538,7 +540,8 @@ def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure])
 
 
 def _is_for_former_node(state: ClusterState, failure: OpenFailure) -> bool:
-    name, target = failure.work.node, state.jobs[failure.job_id].spec.target
+    name = failure.work.node
+    target = state.jobs[failure.job_id].spec.target
     if not name:
         return False
     if not overlap_scope(target, name):

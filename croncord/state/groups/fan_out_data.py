@@ -28,7 +28,8 @@ def fan_out_data_of(run: Run) -> FanOutData | None:
 
 
 def member_fan_out_data(run: Run) -> FanOutData | None:
-    found, messages = fan_out_data_of(run), run.messages
+    found = fan_out_data_of(run)
+    messages = run.messages
     if messages.outputs or messages.rejected_outputs or run.files.count or run.files.left_out:
         return replace(found or FanOutData(), members=(run.id,))
     return found
@@ -89,7 +90,8 @@ def evict_finished(state: ClusterState, flow_id: str) -> None:
 
 def with_checked_items(state: ClusterState, run: Run) -> Run:
     """Fail a successful attempt whose item list is invalid, if a downstream job needs that list."""
-    job, error = state.jobs.get(run.job_id), run.messages.items_error
+    job = state.jobs.get(run.job_id)
+    error = run.messages.items_error
     if job is None or not error or not run.did_work:
         return run
     if all(it.spec.for_each.from_job != job.name for it in state.jobs_after(job.name)):

@@ -65,7 +65,8 @@ def group_of(state: ClusterState, member: Run) -> Group:
 def new_group(state: ClusterState, member: Run) -> Group:
     """Return a group with the settings of the member's job version, which later edits do not change."""
     job = state.job_version(member.job_id, member.job_version)
-    rollout, size = job.spec.rollout if job else Rollout(), member.shard_count
+    rollout = job.spec.rollout if job else Rollout()
+    size = member.shard_count
     batch = share_of(rollout.batch, size)
     return Group(
         size=size,
@@ -79,7 +80,8 @@ def new_group(state: ClusterState, member: Run) -> Group:
 
 def changed_nodes(state: ClusterState, member: Run) -> list[str]:
     """Return the nodes that a rollout has changed or is changing. It holds while one is down."""
-    group, members = GROUPS.of(state).get(member.group), state.group_index.members[member.group]
+    group = GROUPS.of(state).get(member.group)
+    members = state.group_index.members[member.group]
     if group is None:
         return []
     return [
@@ -90,7 +92,8 @@ def changed_nodes(state: ClusterState, member: Run) -> list[str]:
 
 def restart_canaries(state: ClusterState, group_id: str) -> None:
     """Make a group that gets a new script prove it with canaries before its other members start."""
-    group, members = GROUPS.of(state).get(group_id), state.group_index.members.get(group_id)
+    group = GROUPS.of(state).get(group_id)
+    members = state.group_index.members.get(group_id)
     if group is None or members is None or not group.first:
         return
     GROUPS.of(state)[group_id] = replace(group, passed_canaries=0)
@@ -105,7 +108,8 @@ def with_node_expected(state: ClusterState, run: Run) -> Run:
     """Count a member that missed its node as a failure, unless a user removed or relabeled it."""
     if run.turn is None or member_result(run) != "absent":
         return run
-    job, node = state.job_version(run.job_id, run.job_version), state.nodes.get(run.target)
+    job = state.job_version(run.job_id, run.job_version)
+    node = state.nodes.get(run.target)
     if job is None or node is None or not is_expected(job, node):
         return run
     return replace(run, turn=replace(run.turn, expects_node=True))

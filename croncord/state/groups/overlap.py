@@ -51,7 +51,8 @@ def _follows_policy(run: Run) -> bool:
 
 
 def _replace(state: ClusterState, run: Run, ahead: list[str], command: Command) -> list[Run]:
-    index, rows = state.group_index, list[Run]()
+    index = state.group_index
+    rows = list[Run]()
     queued = (members.next_run for members in index.queued[run.job_id].values())
     for older in sorted(filter(_follows_policy, queued), key=queue_order)[:-1]:
         if members := index.members.get(older.group):

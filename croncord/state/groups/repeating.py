@@ -39,14 +39,16 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
 
 def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -> list[Run]:
     """Return the new members, given the admitted first one. The canary applies again."""
-    kept, others = repetition.kept, repetition.others
+    kept = repetition.kept
+    others = repetition.others
     size = kept.total + 1 + len(others)
     GROUPS.of(state)[first.group] = replace(
         new_group(state, first), size=size, tally=kept, changed_nodes=repetition.changed_nodes
     )
     for index, data in repetition.handovers:
         store_fan_out_data(state, first.group, index, data)
-    members, failed = [first, *(_like(first, it) for it in others)], set(repetition.failed)
+    members = [first, *(_like(first, it) for it in others)]
+    failed = set(repetition.failed)
     return [replace(it, repeats_failure=it.shard_index in failed) for it in members]
 
 

@@ -103,7 +103,8 @@ def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:
         else:
             yield run
     for members in groups.values():
-        active, empty = (it for it in members if it.is_open), Group(size=len(members), batch=1)
+        active = (it for it in members if it.is_open)
+        empty = Group(size=len(members), batch=1)
         if found := next(active, None) or _result(
             reduce(_with_result, members, empty), members[-1]
         ):
@@ -158,7 +159,8 @@ def _stop_cause(group: Group, run: Run) -> str:
     result = member_result(run)
     if run.turn and run.turn.is_canary and result in ("failed", "killed"):
         return f"canary run {run.id} {'failed' if result == 'failed' else 'was killed'}"
-    failed, limit = group.tally.failures, group.max_failures
+    failed = group.tally.failures
+    limit = group.max_failures
     if not counts_as_failure(run) or limit is None or failed <= limit:
         return ""
     what = "failed or missed a node" if group.tally.missed_nodes else "failed"

@@ -38,7 +38,8 @@ def advance_groups(state: ClusterState, command: Command) -> list[Run]:
 
 
 def _advance(state: ClusterState, group_id: str, command: Command) -> list[Run]:
-    group, members = GROUPS.of(state).get(group_id), state.group_index.members.get(group_id)
+    group = GROUPS.of(state).get(group_id)
+    members = state.group_index.members.get(group_id)
     if group is None or members is None:
         return []
     if group.stop_cause:
@@ -64,7 +65,8 @@ def _start_queued(state: ClusterState, job_id: str, at: datetime) -> None:
 
 
 def _give_turns(state: ClusterState, members: Members, at: datetime) -> None:
-    group, taken = group_of(state, members.next_run), len(members.with_turn)
+    group = group_of(state, members.next_run)
+    taken = len(members.with_turn)
     runs = [members.runs[run_id] for _, run_id in members.ready[: group.places - taken]]
     if not runs:
         return

@@ -275,8 +275,10 @@ def notify_owed_step(state: ClusterState, step: OpenFailure, at: datetime) -> No
     is_listed = state.failures.get(step.key) is not None  # its node may have been removed
     if not is_listed:
         return
-    job, run = state.jobs[step.job_id], step.run
-    before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
+    job = state.jobs[step.job_id]
+    run = step.run
+    before = state.watches.get(job.id, _NO_ALERTS)
+    wanted = kinds_of(job, state.notify_rule)
     store_alert_state(
         state, job.id, before, with_alert(before, "", "missed", due=None, wanted=wanted)
     )

@@ -28,7 +28,8 @@ def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime
 
 
 def _approval_request(run: Run, until: str) -> str:
-    secrets, files = [it.name for it in run.secrets], run.given.names if run.given else {}
+    secrets = [it.name for it in run.secrets]
+    files = run.given.names if run.given else {}
     lines = input_lines(run.environment, secrets, files, _INPUT_CHARACTERS)
     if len(lines) > _INPUTS_MAX:
         lines[_INPUTS_MAX:] = [f"… and {len(lines) - _INPUTS_MAX} more; see the run's page"]

@@ -37,7 +37,8 @@ def count_dropped(state: ClusterState, channel: str, at: datetime) -> None:
 def update_backlog(state: ClusterState, channel: str, at: datetime) -> None:
     """Begin or end a channel's backlog, after its queue has changed."""
     table = BACKLOGS.of(state)
-    known, oldest = table.get(channel), _oldest(state, channel)
+    known = table.get(channel)
+    oldest = _oldest(state, channel)
     if known is None:
         if any(at - created > limit for created, limit in oldest):
             table[channel] = Backlog(since=at)
@@ -47,7 +48,8 @@ def update_backlog(state: ClusterState, channel: str, at: datetime) -> None:
 
 def _oldest(state: ClusterState, name: str) -> list[tuple[datetime, timedelta]]:
     """Return when the oldest alert and routine delivery were queued, and how long each may wait."""
-    channel, queue = state.channels.get(name), state.deliveries
+    channel = state.channels.get(name)
+    queue = state.deliveries
     if channel is None:
         return []
     routine_limit = LONGEST_WAIT_TO_COMBINE if channel.kind in PEOPLES_KINDS else LONGEST_WAIT

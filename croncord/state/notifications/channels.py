@@ -128,7 +128,8 @@ class SetNotifySettings(
                 return refuse("invalid", f"no channel is named {unknown!r}", "routes")
         if unknown := unknown_channel(state, self.settings.report.channels):
             return refuse("invalid", f"no channel is named {unknown!r}", "report.channels")
-        settings, before = self.settings, state.notify_rule
+        settings = self.settings
+        before = state.notify_rule
         since = before.reported_at if before.report.channels else self.at
         reported_at = since if settings.report.channels else None
         settings = msgspec.structs.replace(settings, reported_at=reported_at)
@@ -137,7 +138,8 @@ class SetNotifySettings(
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         settings = self.settings
-        channels, host = ", ".join(settings.channels), settings.smtp.host
+        channels = ", ".join(settings.channels)
+        host = settings.smtp.host
         parts = [f"default channels {channels or 'none'}; SMTP server {host or 'none'}"]
         if (oauth := settings.smtp.oauth) is not None:
             parts.append(f"SMTP OAuth client {oauth.client_id} at {oauth.token_url}")

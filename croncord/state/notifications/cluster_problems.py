@@ -41,7 +41,8 @@ class SetClusterProblem(LeaderCommand[None], frozen=True, kw_only=True, tag="Set
     has_ended: bool = False
 
     def apply(self, state: ClusterState) -> Outcome[None]:
-        alerts, problem = CLUSTER_ALERTS.of(state), self.problem
+        alerts = CLUSTER_ALERTS.of(state)
+        problem = self.problem
         known = alerts.get(problem.key)
         since = known.since if known else self.at
         alert = Notification(

@@ -119,7 +119,8 @@ def has_deadline(state: ClusterState, run: Run) -> bool:
 
 def has_success(state: ClusterState, job: Job, cause: Run, scope: str = "") -> bool:
     """Whether one of the job's recent runs has done the work that is due with that run."""
-    runs, unmet = state.recent.get(job.id, ()), _unmet(state, job, cause, scope)
+    runs = state.recent.get(job.id, ())
+    unmet = _unmet(state, job, cause, scope)
     successes = [it for it in runs if it.state is RunState.SUCCEEDED and not it.group]
     successes = [it for it in successes if scope in ("", it.target)]
     # One member's success says nothing about its group.
@@ -138,7 +139,8 @@ def required_after(
 
     Failure handlers, the jobs for which `is_stopped` is true, and what needs those are left out.
     """
-    reached, todo = {origin.name: origin}, [origin]
+    reached = {origin.name: origin}
+    todo = [origin]
     unconditional: set[str] = set()
     while todo:
         name = todo.pop().name
@@ -163,7 +165,8 @@ def _upstream_on_success(job: Job) -> set[str]:
 
 def _runs_always(state: ClusterState, name: str, known: set[str]) -> bool:
     """Check that no failure handler is at or upstream of a job. `known` caches such jobs."""
-    seen, todo = {name}, [name]
+    seen = {name}
+    todo = [name]
     while todo:
         job = state.job_named(todo.pop())
         if job is None:

@@ -170,7 +170,9 @@ def _note_time(state: ClusterState, channel: str, result: DeliveryResult) -> Non
 
 
 def _count_attempt(state: ClusterState, delivery: Delivery, attempt: DeliveryAttempt) -> None:
-    table, channel, notification = CHANNEL_ERRORS.of(state), delivery.channel, delivery.notice
+    table = CHANNEL_ERRORS.of(state)
+    channel = delivery.channel
+    notification = delivery.notice
     is_about_incident = opens_incident(notification) or ends_incident(notification)
     if state.channels[channel].kind in INCIDENT_TOOLS and not (attempt.error or is_about_incident):
         return  # it may not have been sent, so it proves nothing

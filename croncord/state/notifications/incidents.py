@@ -57,7 +57,8 @@ def wants_recovery(state: ClusterState, job: Job | None) -> bool:
 
 
 def note_received(state: ClusterState, delivery: Delivery, at: datetime) -> None:
-    channel, notification = state.channels[delivery.channel], delivery.notice
+    channel = state.channels[delivery.channel]
+    notification = delivery.notice
     # An alert may have overtaken it. Only an incident tool resolves its incident all the same.
     if is_routine(notification) and channel.kind not in INCIDENT_TOOLS:
         return

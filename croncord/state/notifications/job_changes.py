@@ -89,6 +89,7 @@ def restore_alert_state(
 
 def reopen_alert(state: ClusterState, job: Job, failure: OpenFailure) -> None:
     """Open a job's alert for a failure, so that the success of that work sends a recovery."""
-    before, wanted = state.watches.get(job.id, _NO_ALERTS), kinds_of(job, state.notify_rule)
+    before = state.watches.get(job.id, _NO_ALERTS)
+    wanted = kinds_of(job, state.notify_rule)
     after = with_alert(before, "", alert_kind(failure.run) or "missed", due=None, wanted=wanted)
     store_alert_state(state, job.id, before, after)

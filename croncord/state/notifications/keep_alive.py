@@ -35,7 +35,8 @@ class KeepChannelsAlive(LeaderCommand[None], frozen=True, kw_only=True, tag="Kee
     """Send a message to each Teams channel that is not known to have had a recent one."""
 
     def apply(self, state: ClusterState) -> Outcome[None]:
-        uses, names = LAST_USES.of(state), teams_channels(state)
+        uses = LAST_USES.of(state)
+        names = teams_channels(state)
         for name in [it for it in uses if it not in names]:
             del uses[name]
         for name in names:

@@ -48,7 +48,8 @@ def _auto_paused_jobs(state: ClusterState) -> list[str]:
 
 def overdue_run(state: ClusterState, job: Job, now: datetime) -> tuple[datetime, str] | None:
     """Return since when a run has taken too long, and its ID. An external run has none yet."""
-    alert_state, seconds = state.watches.get(job.id, _NOTHING), job.spec.notify.too_long_seconds
+    alert_state = state.watches.get(job.id, _NOTHING)
+    seconds = job.spec.notify.too_long_seconds
     if seconds is None or (not alert_state.trouble and not alert_state.long_runs):
         return None
     runs = filter(None, map(state.open_runs.get, alert_state.long_runs))

@@ -174,7 +174,8 @@ class ReportProblems(LeaderCommand[None], frozen=True, kw_only=True, tag="Report
     def _remove_handled(self, state: ClusterState) -> None:
         for key in self.taken_over:
             INCIDENTS.of(state).pop(key, None)
-        alerts, acknowledged = NEW_ALERTS.of(state), ACKNOWLEDGED.of(state)
+        alerts = NEW_ALERTS.of(state)
+        acknowledged = ACKNOWLEDGED.of(state)
         for key, at in self.seen:
             if key in alerts and alerts[key].at == at:
                 del alerts[key]

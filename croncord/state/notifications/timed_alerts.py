@@ -113,7 +113,8 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         return alerted
 
     def _mark_late(self, state: ClusterState, job_id: str) -> bool:
-        job, alert_state = state.jobs.get(job_id), state.watches.get(job_id)
+        job = state.jobs.get(job_id)
+        alert_state = state.watches.get(job_id)
         if job is None or alert_state is None or not is_overdue(job, alert_state, self.at):
             return False
         if resumed := after_clock_return(alert_state, self.at):

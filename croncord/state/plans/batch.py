@@ -113,7 +113,8 @@ def _checked(
     state: ClusterState, command: Command, steps: Sequence[Step], times: Sequence[NewTimes]
 ) -> list[Step] | Outcome:
     """Return the steps as they are stored, or the first rejection."""
-    draft, times_by_id = DraftState(state), {it.job_id: it for it in times}
+    draft = DraftState(state)
+    times_by_id = {it.job_id: it for it in times}
     checked = []
     for given in steps:
         if refused := given.check_version(state):

@@ -36,7 +36,9 @@ class DraftState(ClusterState):
         """The copied jobs by ID, as they were in the real state."""
         self.jobs = _UnhashedJobs(Job)
         # Steps only read these tables.
-        self.calendars, self.secrets, self.channels = real.calendars, real.secrets, real.channels
+        self.calendars = real.calendars
+        self.secrets = real.secrets
+        self.channels = real.channels
 
     def attempt(self, step: Step) -> Outcome[Job]:
         """Apply or reject a step, ignoring the scheduler's progress."""

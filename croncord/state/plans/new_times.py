@@ -28,7 +28,8 @@ class NewTimes(Part, frozen=True, kw_only=True):
 
     def set_in(self, step: PutJob, old: Job | None) -> PutJob | None:
         """Return the step with these times, or None if the scheduler has passed them all."""
-        upcoming, move = self.upcoming, self.move
+        upcoming = self.upcoming
+        move = self.move
         if old is not None and old.decided_until is not None and not self.is_exact:
             upcoming = tuple(it for it in upcoming if it is None or it > old.decided_until)
             move = move and replace(move, due=old.next_due)

@@ -31,7 +31,8 @@ def as_requested(state: ClusterState, run: Run, by: str) -> Run:
 
 def needs_approval(job: Job, run: Run) -> bool:
     """Whether the job's `approver` applies to a run, which has no approval of that role."""
-    role, rule = job.spec.approver, gates_of(run).approval
+    role = job.spec.approver
+    rule = gates_of(run).approval
     if role == "none" or rule == "ignored":
         return False
     if run.approval is not None:
@@ -55,7 +56,8 @@ def is_own_request(state: ClusterState, run: Run, name: str) -> bool:
     """Check whether a user or token has the same owner as the run's requester."""
     if run.approval is None or not run.approval.asked_by:
         return False
-    request, asked_by = run.inherited.request, run.approval.asked_by
+    request = run.inherited.request
+    asked_by = run.approval.asked_by
     owners = request.owners if request else owners_of(state, asked_by)
     return name == asked_by or not set(owners).isdisjoint(owners_of(state, name))
 

@@ -38,7 +38,8 @@ class TimeRange(Value, frozen=True, kw_only=True):
 
 def as_ranges(times: Sequence[datetime]) -> tuple[TimeRange, ...]:
     """Compress ascending times."""
-    ranges, start = [], 0
+    ranges = []
+    start = 0
     for end in range(1, len(times) + 1):
         if end == len(times) or times[end] - times[end - 1] != times[start + 1] - times[start]:
             ranges.append(TimeRange(first=times[start], last=times[end - 1], count=end - start))
@@ -105,7 +106,8 @@ def add_to_backlog(
     state: ClusterState, job: Job, rows: Sequence[Run], times: tuple[TimeRange, ...]
 ) -> None:
     """Store the times that the result of `end_run` stands for. Its failure and alert count them."""
-    row, steps = rows[0], tuple(_skipped_steps(rows))
+    row = rows[0]
+    steps = tuple(_skipped_steps(rows))
     series = Series(record=row, steps=steps, jitter_seconds=job.spec.jitter_seconds, times=times)
     BACKLOG.of(state)[row.id] = series
     if row.state is RunState.MISSED:
@@ -145,7 +147,8 @@ def drop_from_backlog(
     state: ClusterState, keys: Sequence[str], times: Sequence[datetime]
 ) -> tuple[str, ...]:
     """Forget ascending times that have other records now. Return the keys that still exist."""
-    backlog, dropped = BACKLOG.of(state), set(times)
+    backlog = BACKLOG.of(state)
+    dropped = set(times)
     for series in filter(None, map(backlog.get, keys)):
         if times and series.times[0].first <= times[-1] and times[0] <= series.times[-1].last:
             _keep(state, series, [it for it in times_of(series.times) if it not in dropped])
@@ -165,7 +168,8 @@ class RecordBacklog(LeaderCommand[None], frozen=True, kw_only=True, tag="RecordB
     limit: int
 
     def apply(self, state: ClusterState) -> Outcome[None]:
-        backlog, rows = BACKLOG.of(state), list[Run]()
+        backlog = BACKLOG.of(state)
+        rows = list[Run]()
         while backlog:
             series = next(iter(backlog.values()))
             count = (self.limit - len(rows)) // (1 + len(series.steps))

@@ -17,7 +17,8 @@ def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[R
     """Skip the deferred runs that overlapped a finished attempt. Return their final records."""
     if ended.job_id not in state.deferred or ended.backfill or ended.id not in state.open_runs:
         return []
-    job, script = state.job_version(ended.job_id, ended.job_version), script_time(ended)
+    job = state.job_version(ended.job_id, ended.job_version)
+    script = script_time(ended)
     if job is None or script is None:
         return []
     others = overlapping_runs(state, job, ended.id, ended.target)

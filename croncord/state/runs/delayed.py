@@ -32,7 +32,8 @@ class BeginLaterRuns(
 
     def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Process each run as if it were requested now; the value is their IDs."""
-        rows, begun = list[Run](), []
+        rows = list[Run]()
+        begun = []
         for run_id in self.run_ids:
             run = state.open_runs.get(run_id)
             job = state.jobs.get(run.job_id) if run is not None else None

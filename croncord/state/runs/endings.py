@@ -91,9 +91,11 @@ class _Cascade:
         return rows
 
     def _end_one(self, row: Run) -> None:
-        state, command = self._state, self._command
+        state = self._state
+        command = self._command
         ending, closes_failure = _close(state, row, command)
-        result, notified = ending.result, ending.notified
+        result = ending.result
+        notified = ending.notified
         if result is None:  # a member has ended, but its group has not
             if notified is not None:  # its rollout has stopped
                 notify_run_finished(state, notified, command.at)

@@ -36,7 +36,8 @@ def note_missed_time(state: ClusterState, ended: Run) -> None:
     if ended.reason in PAUSES or ended.state is RunState.KILLED:  # a user wants no run
         forget_missed_times(state, ended)
     elif is_missed_time(ended):
-        table, time = MISSED_TIMES.of(state), ended.nominal_time
+        table = MISSED_TIMES.of(state)
+        time = ended.nominal_time
         known = table.get(ended.job_id) or MissedTimes(node=node, first=time, last=time)
         table[ended.job_id] = replace(
             known,

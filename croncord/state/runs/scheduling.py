@@ -217,7 +217,8 @@ class DecideCatchUps(LeaderCommand[None], frozen=True, kw_only=True, tag="Decide
         rows: list[Run] = []
         table = MISSED_TIMES.of(state)
         for it in self.jobs:
-            job, decision = state.jobs.get(it.job_id), it.decision
+            job = state.jobs.get(it.job_id)
+            decision = it.decision
             if table.get(it.job_id) != it.missed or (job and job.version != it.job_version):
                 continue
             del table[it.job_id]

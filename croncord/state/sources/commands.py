@@ -41,7 +41,8 @@ class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         sources = SOURCES.of(state)
-        old, credential = sources.get(self.name), self.credential
+        old = sources.get(self.name)
+        credential = self.credential
         if old is None and len(sources) >= SOURCES_MAX:
             return refuse(
                 "conflict", f"the limit of {SOURCES_MAX} sources is reached; delete one first"
@@ -154,7 +155,8 @@ def store_result(
     state: ClusterState, source: Source, pending: PendingCommit | None, at: datetime
 ) -> None:
     """Store the status after a successful fetch. Failed or held content is notified once."""
-    alert, known = "", source.pending
+    alert = ""
+    known = source.pending
     if pending is not None and pending.state != "behind":
         alert = pending.message
         if known is None or not known.is_same_problem(pending):

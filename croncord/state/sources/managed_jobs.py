@@ -61,7 +61,8 @@ def check_records(
 ) -> Outcome[Never] | None:
     """Reject records that were planned from an earlier state. Call before the jobs change."""
     for change in changes:
-        job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
+        job = state.jobs.get(change.job_id)
+        record = MANAGED_JOBS.of(state).get(change.job_id)
         is_taken = record is not None and record.source not in (source, change.taken_from)
         now = RecordChange.of(change.job_id, job, change.record)
         if is_taken or now != replace(change, restored_version=0, taken_from=""):
@@ -71,9 +72,11 @@ def check_records(
 
 def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChange]) -> None:
     """Store the records of a sync, and the commit of its versions. Call after the jobs changed."""
-    records, commits = MANAGED_JOBS.of(state), VERSION_COMMITS.of(state)
+    records = MANAGED_JOBS.of(state)
+    commits = VERSION_COMMITS.of(state)
     for change in changes:
-        job, record = state.jobs.get(change.job_id), change.record
+        job = state.jobs.get(change.job_id)
+        record = change.record
         if record is None or (job is None and record.definition is None):
             records.pop(change.job_id, None)
             continue
@@ -135,7 +138,8 @@ def track_deletion(state: ClusterState, job: Job, command: Command, reason: str)
 
 def track_restore(state: ClusterState, deleted: DeletedJob, job: Job, command: Command) -> None:
     """Return a restored job to its source: as an orphan, unless the repository still has it."""
-    records, before = MANAGED_JOBS.of(state), deleted.managed
+    records = MANAGED_JOBS.of(state)
+    before = deleted.managed
     if record := records.get(job.id):
         if record.definition is not None and is_same_definition(record.definition, job.spec):
             records[job.id] = replace(record, definition=None, override=None)

@@ -36,7 +36,8 @@ class DeliveryTable(Table[Delivery]):
             self._subjects.setdefault(subject, {})[key] = self[key]
 
     def __delitem__(self, key: str) -> None:
-        lane, subject = _lane_of(self[key]), _subject_of(self[key])
+        lane = _lane_of(self[key])
+        subject = _subject_of(self[key])
         super().__delitem__(key)
         self.routine_count -= lane.is_routine
         _remove(self._lanes, lane, key)

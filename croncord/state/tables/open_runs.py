@@ -290,7 +290,8 @@ class OpenRuns(RecentRuns):
             self.queues.remove(run)
 
     def _index_open_runs(self) -> None:
-        self._open, self.queues = _Indexes(), RunQueues()
+        self._open = _Indexes()
+        self.queues = RunQueues()
         for run in self.open_runs.values():
             self._index(run)
         self.group_index.changed.clear()

@@ -208,7 +208,9 @@ class RecentRuns(NotifyTables):
         self._by_last_state[state].add(job_id)
 
     def _index_recent(self) -> None:
-        self._filed, self._last_due, self._last_state = {}, {}, {}
+        self._filed = {}
+        self._last_due = {}
+        self._last_state = {}
         self._by_last_state = {it: set() for it in self._by_last_state}
         for job_id in self.recent:
             rows = self.recent.heads(job_id)

@@ -53,7 +53,8 @@ class RecentTable(PackedTable[tuple[Run, ...]]):
         rows = {it[0].id: it for it in zip(before, _split(encoded), strict=True)}
         rows[run.id] = RunHead(run.id, run.nominal_time), _record(share_defaults(run))
         kept = [rows[run_id] for run_id in sorted(rows)[-limit:]]
-        key, records = run.job_id, [record for _, record in kept]
+        key = run.job_id
+        records = [record for _, record in kept]
         self._write(key, records)
         self._set_hash(key, [*map(_for_digest, records)])
         return before, [head for head, _ in kept]

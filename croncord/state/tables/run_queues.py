@@ -240,7 +240,8 @@ class RunQueues:
         if references != self._references:
             for job_id in self._lines:
                 self.job_changed(job_id)
-        self._secrets_digest, self._references = secrets.digest, references
+        self._secrets_digest = secrets.digest
+        self._references = references
 
     def _mark(self, run: Run) -> None:
         if self.changes is not None:
@@ -362,7 +363,8 @@ def may_be_skipped(job: Job, key: LineKey) -> bool:
 
 
 def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str]) -> Needs:
-    spec, current = job.spec, state.jobs.get(job.id)
+    spec = job.spec
+    current = state.jobs.get(job.id)
     start_rules: tuple[object, ...] = ()
     if current is not None and GATES[key.source].calendar == "start_time" and not key.is_retry:
         now = current.spec

@@ -103,7 +103,8 @@ def record_result(state: ClusterState, run: Run) -> None:
 
 
 def store_result(state: ClusterState, job_id: str, day: date, result: DateResult) -> None:
-    results, days = RESULTS.of(state), DATES.of(state).get(job_id, ())
+    results = RESULTS.of(state)
+    days = DATES.of(state).get(job_id, ())
     results[f"{job_id}/{day}"] = result
     state.waits.mark(job_id, day)
     if day not in days:

@@ -64,7 +64,8 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
         return Outcome(rows=tuple(rows))
 
     def _is_valid(self, state: ClusterState, job: Job, run: Run, finding: Finding) -> bool:
-        wait, node = run.wait, state.nodes.get(self.node)
+        wait = run.wait
+        node = state.nodes.get(self.node)
         if wait is None or node is None or run.required_node not in ("", node.name):
             return False
         if not node.up:  # the leader would unpin the run
@@ -125,7 +126,8 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
     def _with_files(self, state: ClusterState, run: Run, finding: Finding) -> Run:
         if run.wait is None:
             return run
-        files, sizes = iter(finding.files), iter(finding.sizes)
+        files = iter(finding.files)
+        sizes = iter(finding.sizes)
         conditions = []
         for it in run.wait.conditions:
             if not it.file or it.met_at:

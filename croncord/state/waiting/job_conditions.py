@@ -75,7 +75,8 @@ def _with_checked(run: Run, conditions: tuple[Condition, ...], at: datetime) -> 
 
 def upstream_of(state: ClusterState, run: Run, condition: Condition) -> Job | None:
     """Return None if the upstream job was deleted or the dependency is suspended."""
-    job, upstream = state.jobs.get(run.job_id), state.jobs.get(condition.job_id)
+    job = state.jobs.get(run.job_id)
+    upstream = state.jobs.get(condition.job_id)
     return upstream if job and upstream and upstream.name not in job.rights.suspended else None
 
 

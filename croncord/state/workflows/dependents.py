@@ -50,7 +50,8 @@ def _rows_of_step(
     state: ClusterState, upstream: Job, job: Job, ended: Run, command: Command
 ) -> list[Run]:
     """Return the run records of one step after a finished run of its upstream job."""
-    wanted, result = conditions(job)[upstream.name], _result_for_steps(ended)
+    wanted = conditions(job)[upstream.name]
+    result = _result_for_steps(ended)
     starts = meets_condition(wanted, result, is_cleanup_due=ended.needs_cleanup)
     is_unneeded = _is_unneeded(wanted, result, is_cleanup_due=ended.needs_cleanup)
     if not (starts or is_unneeded or "success" in wanted):
@@ -106,7 +107,8 @@ def omitted(row: Run, *, is_empty: bool) -> Run:
 
 def _is_awaited(state: ClusterState, first: Job) -> bool:
     """Whether a join or an `always` step follows a step, directly or through omitted steps."""
-    seen, todo = {first.id}, [first]
+    seen = {first.id}
+    todo = [first]
     while todo:
         upstream = todo.pop()
         for job in state.jobs_after(upstream.name):
@@ -155,7 +157,8 @@ def downstream_result(ended: Run) -> Result:
 
 def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
-    first, second = upstream.spec.target, job.spec.target
+    first = upstream.spec.target
+    second = job.spec.target
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
     if not (first.every_node and second.every_node and is_same) or job.spec.has_groups:
         return False
@@ -229,7 +232,8 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 
 def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
     """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
-    upstream, old = set(spec.upstream_jobs), state.jobs.get(job_id)
+    upstream = set(spec.upstream_jobs)
+    old = state.jobs.get(job_id)
     if old is not None and old.name == spec.name:
         upstream -= set(old.spec.upstream_jobs)
     names = (spec.name, former)

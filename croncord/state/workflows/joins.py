@@ -194,7 +194,8 @@ def _branch(job: Job, end: UpstreamResult) -> _Branch:
 
 def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command) -> Iterable[Run]:
     """Return the run records of a join, if this end was the last one that it waited for."""
-    job, flow = state.jobs.get(job_id), state.flows.get(ended.flow_id)
+    job = state.jobs.get(job_id)
+    flow = state.flows.get(ended.flow_id)
     if job is None or flow is None or not _is_undecided_join(job, flow):
         return []
     upstream = _upstream_jobs(state, job)
@@ -230,7 +231,8 @@ def _mark_waiting(state: ClusterState, job: Job, flow_id: str) -> None:
 
 def _mark_decided(state: ClusterState, job: Job, flow_id: str) -> None:
     flow = state.flows[flow_id]
-    decided, waiting = (*flow.decided, job.id), tuple(it for it in flow.waiting if it != job.id)
+    decided = (*flow.decided, job.id)
+    waiting = tuple(it for it in flow.waiting if it != job.id)
     state.flows[flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=waiting)
 
 
@@ -309,7 +311,8 @@ def _worst(steps: Iterable[StepEnd]) -> Result:
 
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
     """Whether one of these jobs has an active run in the workflow run, or can still get one."""
-    seen, todo = {job.id for job in upstream}, [*upstream]
+    seen = {job.id for job in upstream}
+    todo = [*upstream]
     # Stop at the first match, without reading all nodes' runs.
     if any(run.job_id in seen for run in state.runs_of_flow(flow_id)):
         return True

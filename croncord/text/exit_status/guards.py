@@ -75,7 +75,8 @@ def with_nothing_to_do(line: str, *, is_bash: bool, has_flock: bool, in_pipe: bo
         return line
     for it in reversed([*_gates(parse(line, is_bash=is_bash), in_pipe=in_pipe)]):
         if isinstance(it, Guard):
-            start, end = it.pipeline.start, it.pipeline.end
+            start = it.pipeline.start
+            end = it.pipeline.end
             line = f"{line[:start]}{{ {line[start:end]} {_exit(it)}; }}{line[end:]}"
         elif has_flock:
             line = f"{line[:it]} -E {NOTHING_TO_DO}{line[it:]}"
@@ -109,7 +110,8 @@ def with_empty_filter(line: str, *, is_bash: bool) -> str:
     is_redirected = any(not operator.startswith("2") for operator, _ in grep.redirections)
     if is_redirected or any(map(_NO_FILTER.fullmatch, grep.words)):
         return line  # it may be a check
-    start, end = last.start, last.end
+    start = last.start
+    end = last.end
     return f"{line[:start]}{{ {line[start:end]} || exit $(($? == 1 ? 0 : $?)); }}{line[end:]}"
 
 
@@ -168,7 +170,8 @@ def _gates(
     for index, it in enumerate(pipelines[:work]):
         if index < first_in_doubt and false_codes(it):
             yield from _guard(pipelines[index:], is_ignored=is_ignored)
-    first, rest = pipelines[work], pipelines[work:]
+    first = pipelines[work]
+    rest = pipelines[work:]
     # A new exit code would be lost in `flock … | logger` and in `flock …; report`.
     is_alone = len(first.commands) == 1
     if first.is_negated or not (is_alone or in_pipe) or not is_chain(rest, "&&"):

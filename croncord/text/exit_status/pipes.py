@@ -172,7 +172,8 @@ def _use_before(pipeline: Pipeline, following: Pipeline, of_list: Use) -> Use:
 
 def _hides_failure(rest: Sequence[Pipeline], use: Use, *, is_last_list: bool) -> bool:
     """Judge the first pipeline, whose work is not its last program."""
-    pipeline, last = rest[0], rest[0].commands[-1]
+    pipeline = rest[0]
+    last = rest[0].commands[-1]
     if is_check(last):
         # `work | grep -q OK` asks for grep's result, but `… | grep -q ERROR && alert` does not.
         return is_last_list and len(rest) > 1 and is_chain(rest, "&&")

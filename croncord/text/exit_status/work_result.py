@@ -100,7 +100,8 @@ def _bash_stage(line: str, command: Command) -> str:
     if not _answers_with_1(command) or not command.uses_files:
         return line[command.start : command.end]
     # A log that cannot be opened would have the status 1 too.
-    program, end = command.word_ends[0] - len(command.words[0]), command.word_ends[-1]
+    program = command.word_ends[0] - len(command.words[0])
+    end = command.word_ends[-1]
     run = f"{line[command.start : program]}exec {line[program:end]}"
     return f"{{ {{ {run}; }}{line[end : command.end]} || exit 2; }}"
 

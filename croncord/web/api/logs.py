@@ -104,7 +104,8 @@ async def prefetch_first(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:
-    start, extra = call.input.offset, 0
+    start = call.input.offset
+    extra = 0
     seen = call.request.headers.get("Last-Event-ID")
     if seen:
         if not seen.isascii() or not seen.isdigit() or len(seen) > _DIGITS_MAX:

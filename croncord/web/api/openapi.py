@@ -190,7 +190,8 @@ def _operation(operation: AnyOperation) -> Json:
             "required": not operation.is_lenient,
         }
     elif operation.body is not None:
-        media, schema = "application/json", _schema(operation.body)
+        media = "application/json"
+        schema = _schema(operation.body)
         if operation.method == "PATCH":
             media = "application/merge-patch+json"
             schema = {"$ref": _REF.format(name=CHANGE)} if operation.body is JobSpec else schema
@@ -205,7 +206,8 @@ def _forms(operation: AnyOperation) -> Json:
     """Describe the bodies that can carry a script, or parameter values and input files, instead of JSON."""
     if operation.form is None:
         return {}
-    text, file = {"type": "string"}, {"type": "string", "format": "binary"}
+    text = {"type": "string"}
+    file = {"type": "string", "format": "binary"}
     if operation.form == "job":
         job = {
             "type": "object",
@@ -274,7 +276,8 @@ def _response(operation: AnyOperation, status: int) -> Json:
 
 def _raw(*media: str) -> Json:
     """Describe non-JSON bodies. Client generators skip a media type that has no schema."""
-    text, data = {"type": "string"}, {"type": "string", "format": "binary"}
+    text = {"type": "string"}
+    data = {"type": "string", "format": "binary"}
     return {each: {"schema": text if each.startswith("text/") else data} for each in media}
 
 

@@ -18,7 +18,9 @@ from croncord.web.api.waiting import wait_for_end
 
 @handles(GET_RUN)
 async def get(call: Call[RunQuery]) -> web.Response:
-    runs, run_id, stale = call.services.runs, call.input.run, bool(call.input.stale)
+    runs = call.services.runs
+    run_id = call.input.run
+    stale = bool(call.input.stale)
     run = await runs.get(call.caller, run_id, stale=stale)
     if call.input.wait:
         await wait_for_end(call, run_id, call.input.wait)
@@ -28,7 +30,9 @@ async def get(call: Call[RunQuery]) -> web.Response:
 
 @handles(GET_WORKFLOW)
 async def get_workflow(call: Call[WorkflowQuery]) -> web.Response:
-    flows, run_id, stale = call.services.flows, call.input.flow, bool(call.input.stale)
+    flows = call.services.flows
+    run_id = call.input.flow
+    stale = bool(call.input.stale)
     flow = await flows.get(call.caller, run_id, stale=stale)
     if call.input.wait and flow.state == "running":
         await wait_for_end(call, run_id, call.input.wait, workflow=True)

@@ -24,7 +24,8 @@ async def wait_for_end(
     """
     await release_slots(call.request)
     await release_body(call.request)
-    services, clock = call.services, call.services.clock
+    services = call.services
+    clock = call.services.clock
     deadline = clock.monotonic() + seconds
     watched = run_id
     while clock.monotonic() < deadline:

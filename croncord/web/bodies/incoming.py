@@ -57,7 +57,8 @@ class IncomingBody:
     @contextmanager
     def untimed(self) -> Iterator[None]:
         """Do not count the block toward the timeout of `receiving`."""
-        timeout, now = self._timeout, asyncio.get_running_loop().time
+        timeout = self._timeout
+        now = asyncio.get_running_loop().time
         if timeout is None or (deadline := timeout.when()) is None:
             yield
             return
@@ -83,7 +84,8 @@ class IncomingBody:
             async with AsyncExitStack() as held:
                 held.enter_context(lasting(self._request))  # the budget limits their number
                 await held.enter_async_context(self._budget.hold(sender, size, WAIT_SECONDS))
-                self._reservation, self.reserved_bytes = held.pop_all(), size
+                self._reservation = held.pop_all()
+                self.reserved_bytes = size
 
     def _known_size(self) -> int | None:
         request = self._request
@@ -109,7 +111,8 @@ class IncomingBody:
 
         If the budget has no room, the end has only `SMALL_BYTES`.
         """
-        kept, size = bytearray(), 0
+        kept = bytearray()
+        size = 0
         with suppress(Malformed, NoRoom, *BROKEN):
             async with self.receiving("the body"):
                 async for piece in self._request.content.iter_any():

@@ -36,7 +36,9 @@ class _PageGarbage:
 
 def budget_bodies() -> Middleware:
     """Return a middleware with a new budget. It provides `request[BODY]`."""
-    budget, garbage, turns = BodyBudget(), _PageGarbage(), asyncio.Semaphore(_DISCARDS_AT_ONCE)
+    budget = BodyBudget()
+    garbage = _PageGarbage()
+    turns = asyncio.Semaphore(_DISCARDS_AT_ONCE)
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:

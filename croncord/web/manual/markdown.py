@@ -64,7 +64,8 @@ def _prepare_cells(tokens: Sequence["Token"]) -> None:
     cells = 0
     for token, inline in pairwise(tokens):
         if token.type == "table_open":
-            labels, cells = [], 0
+            labels = []
+            cells = 0
         elif token.type == "th_open":
             labels.append(inline.content.replace("`", ""))
         elif token.type == "td_open":

@@ -49,7 +49,9 @@ class AddNodePage:
 
     async def create(self, request: web.Request) -> web.Response:
         """Create a join token and show the join commands, once only."""
-        caller, post, services = auth.caller(request), await form_of(request), self._frame.services
+        caller = auth.caller(request)
+        post = await form_of(request)
+        services = self._frame.services
         caller.require("admin")
         voters = await self._voters(caller)
         own_labels: dict[str, str] = {}
@@ -90,7 +92,8 @@ def voting_text(voters: int, added: int) -> str:
     if voters >= VOTERS_WANTED:
         return f"The cluster already has {voters} voters. New members become observers, which do not vote."
     total = min(voters + added, VOTERS_WANTED)
-    before, after = Quorum(voters, voters), Quorum(total, total)
+    before = Quorum(voters, voters)
+    after = Quorum(total, total)
     text = (
         f"With {count(added, 'more member')}, the cluster has {total} voters and needs {after.needed} of them to start runs. "
         f"It then tolerates {count(after.spare, 'voter failure')} (now: {before.spare})."

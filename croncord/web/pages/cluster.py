@@ -91,7 +91,8 @@ class ClusterPage:
         ]
 
     async def cluster(self, request: web.Request) -> web.Response:
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         cluster = await services.cluster.show(caller, ReadInput())
         names = _CHECKS.union(it.check for node in cluster.nodes for it in node.checks)
         checks = [it for it in cluster.health.checks if it.check in names]
@@ -131,7 +132,8 @@ class ClusterPage:
         return await self._frame.page(request, "cluster_pause.html", context, status=status)
 
     async def pause(self, request: web.Request) -> web.Response:
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         try:
             body = read_quiet(await form_of(request))
             paused = await services.cluster.pause(caller, ClusterPause(body=body))

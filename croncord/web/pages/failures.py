@@ -106,7 +106,8 @@ class FailurePages:
         ]
 
     async def rerun(self, request: web.Request) -> web.Response:
-        caller, form = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        form = await form_of(request)
         fields = _selection(form) | {"acknowledged": "acknowledged" in form}
         body = read_fields(ops.FailureRerunBody, fields)
         in_row = await self._in_row(caller, form, body, acknowledged=body.acknowledged)
@@ -116,7 +117,8 @@ class FailurePages:
         )
 
     async def rerun_job(self, request: web.Request) -> web.Response:
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         given = str((await form_of(request)).get("job", ""))
         job = find_job(await services.state_client.read(), caller, given, "run")
 
@@ -141,7 +143,8 @@ class FailurePages:
     async def _form(
         self, request: web.Request, given: Given, error: Invalid | None = None
     ) -> web.Response:
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         caller.require_some_job("run")
         wanted = read_fields(ops.FailureSelection, _selection(given))
         in_row = await self._in_row(caller, given, wanted, acknowledged=False)
@@ -156,7 +159,8 @@ class FailurePages:
         return await acknowledgment_page(self._frame, request, subject, given, error)
 
     async def acknowledge(self, request: web.Request) -> web.Response:
-        caller, form = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        form = await form_of(request)
         try:
             noted = _selection(form) | {"note": str(form.get("note", ""))}
             wanted = read_fields(ops.FailureSelection, noted)
@@ -213,7 +217,8 @@ class FailurePages:
         return ops.FailureReport(results=results, remaining=waiting.total())
 
     async def unacknowledge(self, request: web.Request) -> web.Response:
-        caller, form = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        form = await form_of(request)
         wanted = read_fields(ops.FailureSelection, _selection(form))
         in_row = await self._in_row(caller, form, wanted, acknowledged=True)
         change = ops.FailureChange(body=wanted)

@@ -15,7 +15,10 @@ from croncord.web.pages.frame import Frame, Link
 from croncord.web.pages.paging import NODES_SIZE
 from croncord.web.query import address, job_path
 
-_JOBS, _TAGS, _NODES, _HEADINGS = 8, 3, 8, 3
+_JOBS = 8
+_TAGS = 3
+_NODES = 8
+_HEADINGS = 3
 _RUN_ID = re.compile(r"[0-9a-v]{24}")
 
 
@@ -72,7 +75,8 @@ class FindPage:
             answer = await self._frame.services.jobs.list(
                 caller, JobsQuery(q=typed, limit=_JOBS, stale="allow")
             )
-            jobs, total = answer.items, answer.total
+            jobs = answer.items
+            total = answer.total
         found = [
             SearchResult(
                 "Job",

@@ -50,8 +50,12 @@ from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
 
-THEME, TIMES, KEYS = "croncord_theme", "croncord_times", "croncord_keys"
-ZONE, NOTE, UNDO = "croncord_zone", "croncord_note", "croncord_undo"
+THEME = "croncord_theme"
+TIMES = "croncord_times"
+KEYS = "croncord_keys"
+ZONE = "croncord_zone"
+NOTE = "croncord_note"
+UNDO = "croncord_undo"
 _YEAR_SECONDS = 365 * 86400
 _NOTE_SECONDS = 60
 _OTHERS = 8
@@ -226,7 +230,8 @@ class Frame:
 
     async def _with_count(self, request: web.Request, context: Mapping[str, Any]) -> dict[str, Any]:
         """Add the header's count of problems, unless the page lists them and has counted itself."""
-        counted, caller = context.get("problem_count"), signed_in(request)
+        counted = context.get("problem_count")
+        caller = signed_in(request)
         if counted is None:
             counted = await self.services.get(ProblemRows).count(caller) if caller else RowCount()
         return {**context, "problem_count": counted, "new_problems": counted.open}
@@ -438,7 +443,8 @@ def schedule_words(
     """
     if isinstance(job, NextJob):
         return _words(tuple(job.schedule), job.id, on_boot=False)
-    schedule, on_boot = tuple(job.schedules), job.target.on_boot
+    schedule = tuple(job.schedules)
+    on_boot = job.target.on_boot
     if schedule == ("@manual",) and job.heartbeat:
         period = job.expect_within_seconds
         return f"A ping at least every {format.duration(period)}" if period else "Pings at any time"

@@ -99,7 +99,8 @@ class NodePages:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show the matching nodes, or their groups."""
-        caller, query = auth.caller(request), request.query
+        caller = auth.caller(request)
+        query = request.query
         cluster = await self._frame.services.cluster.show(caller, ReadInput())
         everything = cluster.nodes
         versions = sorted({node.version for node in everything if node.version})
@@ -155,7 +156,8 @@ class NodePages:
     ) -> list[Row]:
         running = await self._running_jobs(caller, nodes)
         applied_most = max((it.applied_index or 0 for it in cluster.nodes), default=0)
-        quorum, voters = quorum_of(cluster), {it.name for it in voters_in(cluster.nodes)}
+        quorum = quorum_of(cluster)
+        voters = {it.name for it in voters_in(cluster.nodes)}
         return [
             Row(
                 node=it,
@@ -244,9 +246,12 @@ class NodePages:
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove the node, then show the secrets that it has received."""
-        caller, name = auth.caller(request), request.match_info["name"]
-        form, services = await form_of(request), self._frame.services
-        force, revoke = form.get("force") == "on", form.get("revoke_token") == "on"
+        caller = auth.caller(request)
+        name = request.match_info["name"]
+        form = await form_of(request)
+        services = self._frame.services
+        force = form.get("force") == "on"
+        revoke = form.get("revoke_token") == "on"
         await services.get(MembershipService).remove(
             caller, NodeRemoval(name=name, force=force, revoke_token=revoke)
         )
@@ -266,7 +271,8 @@ class NodePages:
 
     async def accept_labels(self, request: web.Request) -> web.Response:
         """Accept exactly the labels that the dialog showed."""
-        caller, name = auth.caller(request), request.match_info["name"]
+        caller = auth.caller(request)
+        name = request.match_info["name"]
         caller.require("admin")
         try:
             shown_labels = str((await form_of(request)).get("shown", ""))

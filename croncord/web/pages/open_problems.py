@@ -68,7 +68,8 @@ class OpenProblemPages:
         }
 
     async def acknowledge(self, request: web.Request) -> web.Response:
-        form, zone = await form_of(request), self._frame.choices(request).zone
+        form = await form_of(request)
+        zone = self._frame.choices(request).zone
         try:
             terms = {**msgspec.structs.asdict(read_quiet(form)), "any_error": "any_error" in form}
         except Invalid as error:

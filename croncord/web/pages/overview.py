@@ -38,7 +38,10 @@ from croncord.web.pages.problems.listing import header_count, heading
 from croncord.web.pages.problems.rows import Filters, RowViews
 from croncord.web.pages.runs.waiting import waiting_runs
 
-_PROBLEMS, _RUNNING, _APPROVALS, _UPCOMING = 6, 8, 10, 5
+_PROBLEMS = 6
+_RUNNING = 8
+_APPROVALS = 10
+_UPCOMING = 5
 
 
 class _Closed(StrEnum):
@@ -75,7 +78,8 @@ class Overview:
         return [web.get("/", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        caller, services = auth.caller(request), self._services
+        caller = auth.caller(request)
+        services = self._services
         filters = Filters(values_of(request.query.getall("tag", ())))
         tags = filters.tags
         cluster = await services.cluster.show(caller, ReadInput())
@@ -125,7 +129,8 @@ class Overview:
     async def _active(
         self, caller: Caller, tags: tuple[str, ...], job_ids: frozenset[str] | None
     ) -> dict[str, Any]:
-        services, state = self._services, self._services.replica.state
+        services = self._services
+        state = self._services.replica.state
         query = RunsQuery(state=("running",), tag=tags, limit=_RUNNING, stale="allow")
         running = (await services.runs.list(caller, query)).items
         active = services.runs.active_counts(caller, tags)
@@ -155,7 +160,8 @@ class Overview:
         return sorted((*often, *seldom), key=lambda it: it[0].at)
 
     async def _last_day(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
-        services, timeline = self._services, self._services.get(TimelineService)
+        services = self._services
+        timeline = self._services.get(TimelineService)
         past = await timeline.last_day(caller, tags)
         steps = [(step.at, step.states) for step in past.steps]
         totals: Counter[str] = Counter()

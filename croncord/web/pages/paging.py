@@ -45,8 +45,11 @@ def shown(
     path: str, query: Mapping[str, str], answer: Mapping[str, Any], size: int = SIZE
 ) -> Pager:
     """Return the pager for a page from the service layer."""
-    start, count, total = start_of(query), len(answer["items"]), answer.get("total")
-    cursor, following = query.get("cursor", ""), answer["next_cursor"]
+    start = start_of(query)
+    count = len(answer["items"])
+    total = answer.get("total")
+    cursor = query.get("cursor", "")
+    following = answer["next_cursor"]
     trail = [step for step in query.get("trail", "").split(".") if step]
     kept = MultiDict((k, v) for k, v in query.items() if k not in POSITION)
     previous = ""

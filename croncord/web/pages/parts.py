@@ -69,7 +69,8 @@ async def send_changed_parts(request: web.Request, handler: Handler) -> web.Stre
 
 async def _parts_of(request: web.Request, page: bytes) -> list[Part]:
     """Split a page once for all tabs that show it."""
-    cache, caller = request.app[SERVICES].cache, signed_in(request)
+    cache = request.app[SERVICES].cache
+    caller = signed_in(request)
     key = ("parts", request.path_qs, caller and (caller.role, caller.grants))
     parts: list[Part] | None = cache.find(key, page)
     if parts is None:
@@ -83,7 +84,8 @@ def split(page: bytes) -> list[Part]:
     """Cut a page before its rows and sections. Omit relative times: the browser computes them."""
     page = _RELATIVE_TIME.sub(lambda found: found[1], page)
     size_min = max(PART_BYTES_MIN, len(page) // (PARTS_MAX - 1) + 1)
-    parts, start = [], 0
+    parts = []
+    start = 0
     while start < len(page):
         boundary = _BOUNDARY.search(page, start + size_min)
         end = boundary.start() if boundary else len(page)

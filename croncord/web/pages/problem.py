@@ -59,7 +59,8 @@ def _page_of_form(request: web.Request) -> str:
 
 def _deleted_job(frame: Frame, request: web.Request) -> Job | None:
     """Return the deleted job that the URL names, if the user can see it."""
-    caller, state = signed_in(request), frame.services.replica.state
+    caller = signed_in(request)
+    state = frame.services.replica.state
     ref = request.match_info.get("job")
     if caller is None or ref is None or state.job_named(ref):
         return None

@@ -66,7 +66,8 @@ class SharedPages:
         self._frame = frame
         self._services = frame.services
         self._cache = frame.services.cache
-        self._name, self._csrf = secrets.token_hex(), secrets.token_hex()
+        self._name = secrets.token_hex()
+        self._csrf = secrets.token_hex()
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -81,7 +82,8 @@ class SharedPages:
         may_reuse = bool(rendering.body) or rendering.lock.locked()
         if may_reuse and index is None and self._services.cluster.freshness().has_leader:
             await self._services.state_client.read()  # to show changes made through other nodes
-        body, earlier_starts = b"", rendering.starts
+        body = b""
+        earlier_starts = rendering.starts
         with contextlib.suppress(CronCordError):  # rendered again below, with the caller's name
             async with rendering.lock:
                 # One that began after this request arrived is as good as its own.
@@ -104,7 +106,8 @@ class SharedPages:
             return False
         if not is_refresh(request) and (NOTE in request.cookies or UNDO in request.cookies):
             return False
-        caller, live = auth.caller(request), self._services.live
+        caller = auth.caller(request)
+        live = self._services.live
         has_views = route in _WITH_SAVED_VIEWS and live.has_saved_views(caller)
         return not has_views and not live.has_own_runs(caller)
 
@@ -114,8 +117,10 @@ class SharedPages:
         return "page", request.path_qs, anyone, choices, drawn_in, visit_of(request)
 
     def _stamp(self, request: web.Request) -> object:
-        services, ignored = self._services, {} if request.path in _WITH_GAUGES else NO_GAUGES
-        status, reports = services.replica.status(), services.state_client.node_reports()
+        services = self._services
+        ignored = {} if request.path in _WITH_GAUGES else NO_GAUGES
+        status = services.replica.status()
+        reports = services.state_client.node_reports()
         age = status.contact_age_seconds // _AGE_STEP_SECONDS
         return (
             msgspec.structs.replace(status, contact_age_seconds=age),
@@ -144,7 +149,8 @@ class SharedPages:
     ) -> None:
         await checkpoint()
         rendering.starts += 1
-        index, stamp = self._services.live.log_index(), self._stamp(request)
+        index = self._services.live.log_index()
+        stamp = self._stamp(request)
         with auth.acting_as(request, anyone):
             response = await handler(request)
         match response:
@@ -152,7 +158,9 @@ class SharedPages:
                 rendering.body = body
             case _:
                 rendering.body = b""
-        rendering.log_index, rendering.stamp, rendering.number = index, stamp, rendering.starts
+        rendering.log_index = index
+        rendering.stamp = stamp
+        rendering.number = rendering.starts
         rendering.finished_at = self._services.clock.now().timestamp()
         self._cache.put(key, (), rendering, len(rendering.body), seconds=SHARED_SECONDS + 1)
 

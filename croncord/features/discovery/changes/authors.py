@@ -136,7 +136,8 @@ class Authors:
         return not all(it.is_granted_user(spec) for it in editors)
 
     def _save(self, job: Job, part: Part) -> Save:
-        versions, value = self._state.versions.get(job.id, ()), part.of(job.spec)
+        versions = self._state.versions.get(job.id, ())
+        value = part.of(job.spec)
         # Not the latest change of the part: restoring a version does not make an admin its author.
         found = next((it for it in versions if part.of(it.spec) == value), job)
         has_predecessor = any(it.version == found.version - 1 for it in versions)

@@ -127,7 +127,8 @@ def is_translated(spec: JobSpec) -> bool:
 
 
 def has_same_service(spec: JobSpec, timer: Entry) -> bool:
-    imported, now = spec.origin.imported, timer.source.translation
+    imported = spec.origin.imported
+    now = timer.source.translation
     return all(imported[name] == now.get(name) for name in TRANSLATED if name in imported)
 
 
@@ -181,7 +182,8 @@ class HostChanges:
 
         Return None if the entry's file could not be read completely.
         """
-        old, marked = adoption.entry, self.marked(adoption)
+        old = adoption.entry
+        marked = self.marked(adoption)
         if not self.was_read(old):
             return None
         baseline = old.baseline or Baseline()
@@ -209,7 +211,8 @@ class HostChanges:
 
     def _similar(self, entry: Entry | AdoptedEntry, command: str, job_id: str) -> list[Entry]:
         """Return the user's lines in the file that have all of the operands, or only some."""
-        place, own = (entry.file, entry.user), operands(command)
+        place = (entry.file, entry.user)
+        own = operands(command)
         lines = self._lines.get(place, ())
         if place not in self._operands:
             self._operands[place] = [operands(it.command) for it in lines]
@@ -266,7 +269,8 @@ def _settings_of_job(spec: JobSpec, entry: Entry) -> dict[str, str]:
     own variables such as `MAILTO`, the variables of a job whose own were edited, a timer's settings
     other than its schedule, and a similar line beside the disabled one.
     """
-    settings, imported = _settings(entry), spec.origin.imported
+    settings = _settings(entry)
+    imported = spec.origin.imported
     if entry.kind == "timer":
         return settings
     if imported.get("timezone") == digest_of(spec.timezone):
@@ -288,7 +292,8 @@ def _edits(old: AdoptedEntry, baseline: Baseline, now: Entry, spec: JobSpec) -> 
     if now.command_digest != old.command_digest:
         yield _change("its command or user was edited", now.command_digest)
     if baseline.settings is not None:
-        before, settings = dict(baseline.settings), _settings(now)
+        before = dict(baseline.settings)
+        settings = _settings(now)
         if _ZONE in before and not _can_move_runs(before[_ZONE], now):
             settings[_ZONE] = before[_ZONE]
         yield from _changed_settings(before, settings)

@@ -50,8 +50,12 @@ class Changed:
         comparison = host.host.changes.compare(adoption, job)
         if comparison is None or isinstance(host.reading.reply, NoReply):
             raise Conflict(f"cannot read its entry: {'; '.join(host.view.problems)}")
-        self.host, self.item, self.adoption, self.job = host, item, adoption, job
-        self.comparison, self.returned = comparison, host.host.returned(adoption)
+        self.host = host
+        self.item = item
+        self.adoption = adoption
+        self.job = job
+        self.comparison = comparison
+        self.returned = host.host.returned(adoption)
 
     @property
     def texts(self) -> list[str]:
@@ -78,7 +82,8 @@ class Changed:
         return marked
 
     def _chosen(self, chosen: str) -> Entry:
-        old, marked = self.adoption.entry, self.comparison.marked
+        old = self.adoption.entry
+        marked = self.comparison.marked
         entry = self.host.host.by_id.get(chosen.removeprefix(f"{self.host.node}:"))
         if entry is None or not entry.is_active or {entry.kind, old.kind} != {"crontab"}:
             raise Conflict(f"{chosen!r} is not a line that cron runs on {self.host.node}")
@@ -103,8 +108,10 @@ class Changed:
 
     def preview(self, choice: Literal["keep", "pause"], version: str | None) -> None:
         """Record in the item what that choice would do."""
-        item, found = self.item, self.comparison.changes
-        item.host_changes, item.version = self.texts, digest_of([it.key for it in found])
+        item = self.item
+        found = self.comparison.changes
+        item.host_changes = self.texts
+        item.version = digest_of([it.key for it in found])
         if self.returned and choice == "pause":
             preview_release(self.host, item)
         elif self.returned:
@@ -117,7 +124,8 @@ class Changed:
         elif version not in (None, item.version):
             item.refuse("the host has changed again since the preview; preview it again")
         elif not self.comparison.open and not self.adoption.has_conflict:
-            item.result, item.reason = "unchanged", "there is no change to accept"
+            item.result = "unchanged"
+            item.reason = "there is no change to accept"
         else:
             item.result = "ready"
             item.notes.append("the job stays as it is, and the next change is reported again")
@@ -199,11 +207,14 @@ class UpdatePlan(AdoptionPlan):
         return item
 
     def _add(self, changed: Changed, item: Selected, owned: Owned) -> None:
-        entry, adoption, job = owned.entry, changed.adoption, changed.job
+        entry = owned.entry
+        adoption = changed.adoption
+        job = changed.job
         is_changed = entry.is_active or bool(changed.comparison.changes)
         is_due = is_changed or adoption.has_conflict or is_outdated(adoption)
         if not (is_due or self._authors.has_unconfirmed_code(job)):
-            item.result, item.reason = "unchanged", "the job matches its entry"
+            item.result = "unchanged"
+            item.reason = "the job matches its entry"
             return
         draft = self._draft(changed, item, entry)
         candidate = self._candidate(changed.host, item, owned, draft, set())

@@ -132,7 +132,8 @@ class CronDaemon:
             return "the user does not exist"
         if not self.is_debian and self.has_option("p"):
             return ""
-        link, mode = os.lstat(name), stat.S_IMODE(status.st_mode)
+        link = os.lstat(name)
+        mode = stat.S_IMODE(status.st_mode)
         if self.is_debian:
             is_insecure = mode != 0o600 if owner else bool(mode & 0o022)
         else:

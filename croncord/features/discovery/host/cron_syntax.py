@@ -155,7 +155,8 @@ class Syntax:
 
 def _statements(data: bytes) -> Iterator[tuple[int, re.Match[bytes]]]:
     """Yield the lines that are neither blank nor comments, with their numbers."""
-    number, counted = 1, 0
+    number = 1
+    counted = 0
     for found in _STATEMENT.finditer(data):
         number += data.count(b"\n", counted, found.start())
         counted = found.start()

@@ -80,7 +80,8 @@ class CrontabMoves:
 
     def _plan(self, order: Order) -> Result | None:
         """Return the result, unless it depends on a change, which is then recorded."""
-        name, marked = order.entry.file, self._marked(order)
+        name = order.entry.file
+        marked = self._marked(order)
         if cause := self._crontabs.why_unreadable(name):
             return waiting(f"cannot read {name}: {cause}")
         if cause := self._unfinished.get(marked[-1].entry.file if marked else name, ""):
@@ -121,7 +122,8 @@ class CrontabMoves:
         assert found is not None
         if reason := self._wait_for_delay(found):
             return refused(reason)
-        file, number = self._crontabs.files[found.entry.file], found.entry.line
+        file = self._crontabs.files[found.entry.file]
+        number = found.entry.line
         self._require_quiet(file, order.after)
         change = self._changes[file.name]
         if number in change.lines:
@@ -262,7 +264,8 @@ class CrontabMoves:
     def _correct_times(self, name: str, before: bytes, changed_at: datetime) -> None:
         """Postpone the handovers of a change that stalled until cron had begun another minute."""
         at = changed_at - self._crontabs.daemon.wakes_after
-        old, new = _markers(before), _markers(files.read(self._machine.path(name)).data)
+        old = _markers(before)
+        new = _markers(files.read(self._machine.path(name)).data)
         for marker in new - old:
             if _minute(at) > marker.at:
                 self._crontabs.marks.postpone(marker, name, at)

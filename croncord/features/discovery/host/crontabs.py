@@ -83,7 +83,8 @@ class Crontabs:
     def __init__(self, machine: Machine, entries_max: int = ENTRIES_MAX) -> None:
         self._machine = machine
         self._pam = HostPam(machine.now().date())
-        self._entries_max, self._bytes_left = entries_max, _BYTES_MAX
+        self._entries_max = entries_max
+        self._bytes_left = _BYTES_MAX
         self.daemon = CronDaemon(machine)
         self._jobs = LineJobs(machine, self.daemon)
         self.marks = Marks(machine)
@@ -148,7 +149,8 @@ class Crontabs:
         ignored = self.daemon.why_ignored(name, owner, snapshot)
         fixed = self._why_not_edited(name, owner, snapshot)
         file = self.files[name] = CronFile(name, owner, snapshot, lines, ignored, fixed)
-        entries_left, bytes_left = self._entries_max - len(self.found), self._bytes_left
+        entries_left = self._entries_max - len(self.found)
+        bytes_left = self._bytes_left
         if owner not in ("", "root"):
             entries_left = min(entries_left, USER_ENTRIES_MAX)
             bytes_left = min(bytes_left, _USER_BYTES_MAX)
@@ -164,7 +166,8 @@ class Crontabs:
     def _restored(self, file: CronFile, entries_left: int, bytes_left: int) -> str:
         """Return as much of the file as fits the limits, with its adopted lines restored."""
         syntax = self.daemon.syntax(file.owner)
-        lines, settings_size = [], 0
+        lines = []
+        settings_size = 0
         for number, raw in enumerate(file.lines, 1):
             line, marker = unmark(raw)
             is_comment = line.lstrip(" \t")[:1] in ("", "#")
@@ -184,7 +187,9 @@ class Crontabs:
         return "\n".join([*lines, ""] if file.omission else lines)
 
     def _entries(self, file: CronFile, text: str) -> Iterator[Found]:
-        machine, owner, syntax = self._machine, file.owner, self.daemon.syntax(file.owner)
+        machine = self._machine
+        owner = file.owner
+        syntax = self.daemon.syntax(file.owner)
         place = f"crontab of {owner}" if owner else file.name
         crontab = Crontab(
             shown(file.name), text, not owner, owner, self.daemon.cron, shown(place), True
@@ -224,7 +229,8 @@ class Crontabs:
         idle = file.idle[item.number] = file.ignored or self._why_not_run(file, item, line)
         marker = file.markers.get(item.number)
         if marker and file.owner and self.marks.is_copy(marker.job_id, file.name):
-            marker, idle = None, _COPY
+            marker = None
+            idle = _COPY
         stray_return = _CARRIAGE_RETURN if line.text.endswith("\r") else ""
         entry = Entry(
             id=entry_id,
@@ -250,7 +256,8 @@ class Crontabs:
     def _why_not_run(self, file: CronFile, item: ImportedLine, line: CronEntry | Refusal) -> str:
         if not self.daemon.is_supported:
             return line.reason if isinstance(line, Refusal) and line.is_rejected_by_cron else ""
-        syntax, has_newline = self.daemon.syntax(file.owner), item.number < len(file.lines)
+        syntax = self.daemon.syntax(file.owner)
+        has_newline = item.number < len(file.lines)
         fault = syntax.line_fault(as_bytes(line.text), has_newline=has_newline)
         cause = f"it has {fault}" if fault else item.pam.expiry
         return f"cron does not run this line, because {cause}" if cause else ""
@@ -320,7 +327,8 @@ def _columns(text: str, owner: str) -> tuple[str, str, str]:
     schedule = _SCHEDULE.match(text)
     if schedule is None or not (schedule[1][0] in "@*~" or schedule[1][0].isdigit()):
         return "", owner, text
-    user, command = owner, text[schedule.end() :].strip()
+    user = owner
+    command = text[schedule.end() :].strip()
     if not owner:
         user, command = [*command.split(None, 1), "", ""][:2]
     return " ".join(schedule[1].split()), user, command

@@ -56,7 +56,8 @@ class NotNow(Exception):
 
     def __init__(self, reason: str, seconds: float) -> None:
         super().__init__(reason)
-        self.reason, self.seconds = reason, seconds
+        self.reason = reason
+        self.seconds = seconds
 
 
 class Unfinished(Exception):
@@ -82,7 +83,8 @@ def locked(machine: Machine) -> Iterator[str]:
     Yields why no entry may be changed, if the lock cannot be created. Then no process holds it.
     """
     try:
-        folder, fault = own_folder(machine, "released"), ""
+        folder = own_folder(machine, "released")
+        fault = ""
     except OSError as error:
         fault = f"cannot create {machine.own_directory} for backups: {os_error_text(error)}"
     if fault:
@@ -189,7 +191,8 @@ def _settle(
         if not _exchange(staged, path):
             return False
         other = Snapshot(staged.read_bytes(), staged.stat())
-        is_expected, is_displaced = False, short_digest(other.data) != after
+        is_expected = False
+        is_displaced = short_digest(other.data) != after
     if not is_displaced:
         _discard(staged)
         return False
@@ -242,7 +245,8 @@ def _created(path: Path, data: bytes) -> Iterator[int]:
 def _copy_attributes(path: Path, status: os.stat_result, descriptor: int) -> None:
     """Copy the owner, the mode, and extended attributes such as an ACL or a security label."""
     os.fchown(descriptor, status.st_uid, status.st_gid)
-    wanted, present = _attributes(path), _attributes(descriptor)
+    wanted = _attributes(path)
+    present = _attributes(descriptor)
     for name in present.keys() - wanted.keys():
         os.removexattr(descriptor, name)
     # An ACL comes last, because it can remove the write permission that `user.` attributes need.

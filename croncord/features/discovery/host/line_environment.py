@@ -40,7 +40,8 @@ _GAINS_PRIVILEGES: Final = re.compile(r"\b(?:sudo|doas)\b")
 
 class LineEnvironment:
     def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
-        self._machine, self._daemon = machine, daemon
+        self._machine = machine
+        self._daemon = daemon
 
     def apply(self, spec: JobSpec, found: Found, item: ImportedLine, line: CronEntry) -> JobSpec:
         """Return the job with its environment, and with the digests of its fields."""
@@ -106,7 +107,8 @@ class LineEnvironment:
             return [], []
         cron = self._daemon.process.program.parent
         try:
-            own, of_cron = _privileges(_OWN), _privileges(cron)
+            own = _privileges(_OWN)
+            of_cron = _privileges(cron)
         except OSError:  # cron has ended, so nothing is adopted
             return [], []
         unlike = [text for it, text in _RESTRICTIONS.items() if own.get(it) and not of_cron[it]]

@@ -54,7 +54,8 @@ def managed_by(tool: str) -> Difference:
 
 class LineJobs:
     def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
-        self._machine, self._daemon = machine, daemon
+        self._machine = machine
+        self._daemon = daemon
         self._environment = LineEnvironment(machine, daemon)
         self._signals = LineSignals(machine, daemon)
 

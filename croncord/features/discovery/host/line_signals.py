@@ -49,7 +49,8 @@ _LATE_OUTPUT: Final = Difference(
 
 class LineSignals:
     def __init__(self, machine: Machine, daemon: CronDaemon) -> None:
-        self._machine, self._daemon = machine, daemon
+        self._machine = machine
+        self._daemon = daemon
 
     def apply(self, spec: JobSpec, found: Found, line: CronEntry) -> JobSpec:
         """Return the job with its script and exit codes, and record who gets cron's email."""
@@ -150,7 +151,9 @@ class LineSignals:
 
     def _resolved(self, recipients: str) -> str:
         """Follow the aliases, except those for programs and files."""
-        names, aliases, found = _names(recipients), set(), []
+        names = _names(recipients)
+        aliases = set()
+        found = []
         while names:
             name = names.pop(0)
             targets = self._aliases.get(name, "")

@@ -98,7 +98,8 @@ def _add_details(machine: Machine, found: list[Found], *, has_drafts: bool) -> N
 
 
 def _with_next_runs(machine: Machine, found: Found, package: str) -> Entry:
-    entry, spec = replace(found.entry, package=shown(package)), found.spec
+    entry = replace(found.entry, package=shown(package))
+    spec = found.spec
     # The host draws a random value of its own for `H`, and counts intervals from its last run.
     if (
         spec is None

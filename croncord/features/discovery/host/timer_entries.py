@@ -82,7 +82,8 @@ class TimerUnits(NamedTuple):
 
 def with_last_run(entry: Entry, timer: UnitState, service: UnitState) -> Entry:
     """Add what systemd knows of the service's last run. It forgets the result at a reboot."""
-    started, triggered = service.time("InactiveExitTimestamp"), timer.time("LastTriggerUSec")
+    started = service.time("InactiveExitTimestamp")
+    triggered = timer.time("LastTriggerUSec")
     tried = max(filter(None, (started, service.time("ConditionTimestamp"))), default=None)
     entry = replace(entry, last_start=max(filter(None, (tried, triggered)), default=None))
     if entry.is_active and timer.was_skipped:

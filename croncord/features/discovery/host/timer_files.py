@@ -79,7 +79,8 @@ class TimerFiles:
         stage, marker = unmark(first)
         matches = (re.fullmatch(r"# enabled by (.+?) -> (.+)", it) for it in others)
         links = {it[1]: it[2] for it in matches if it}
-        is_final, owns_folder = stage == "disabled", _OWNS_FOLDER in others
+        is_final = stage == "disabled"
+        owns_folder = _OWNS_FOLDER in others
         return marker and TimerMarker(marker, is_final, links, owns_folder, _BLOCKS in others)
 
     def write_marker(self, marker: TimerMarker) -> None:

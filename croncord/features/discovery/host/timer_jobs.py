@@ -64,7 +64,8 @@ class TimerJob:
     def __init__(self, host: TimerHost, units: TimerUnits, *, would_start_timer: bool) -> None:
         """With `would_start_timer`, release 0.5.0 has adopted a timer that its service wants."""
         machine = host.machine
-        self._host, self._units = host, units
+        self._host = host
+        self._units = units
         self._timer = host.states.get(units.name, UnitState())
         self._service = host.states.get(self._timer["Unit"], UnitState())
         self._starts_service = not would_start_timer
@@ -78,7 +79,9 @@ class TimerJob:
         [self.converted] = read_found([found], prefix="", paused=False, now=machine.now(), count=0)
 
     def obstacle(self) -> str:
-        units, timer, service = self._units, self._timer, self._service
+        units = self._units
+        timer = self._timer
+        service = self._service
         read = [(units.timer, timer)]
         if not self._starts_service:
             read.append((units.service, service))
@@ -113,7 +116,9 @@ class TimerJob:
         found.differences += self._differences()
 
     def _warnings(self) -> Iterator[str]:
-        units, timer, service = self._units, self._timer, self._service
+        units = self._units
+        timer = self._timer
+        service = self._service
         name = service["Id"]
         copied = units.of_service("ExecStart") + units.of_service("Environment")
         if not self._starts_service and any(map(has_credential, copied)):
@@ -138,7 +143,9 @@ class TimerJob:
             )
 
     def _differences(self) -> Iterator[Difference]:
-        units, timer, service = self._units, self._timer, self._service
+        units = self._units
+        timer = self._timer
+        service = self._service
         name = service["Id"]
         if lost := units.timer and ", ".join(lost_with_timer(units.timer, name)):
             yield Difference(kind="timer-settings", text=f"the job ignores the timer's {lost}")

@@ -84,7 +84,10 @@ class _Move:
     """One order. It can be interrupted anywhere, also by a reboot, and then be repeated."""
 
     def __init__(self, machine: Machine, timers: Timers, order: Order, name: str) -> None:
-        self._machine, self._timers, self._order, self._name = machine, timers, order, name
+        self._machine = machine
+        self._timers = timers
+        self._order = order
+        self._name = name
         self._files = TimerFiles(machine, name)
         self._receipts = files.Receipts(machine)
         self._before = timers.states.get(name, UnitState())
@@ -102,7 +105,8 @@ class _Move:
         return found if found and found.marker.job_id == self._order.job_id else None
 
     def _adopt(self) -> Steps:
-        own, found = self._own_marker(), self._timers.found.get(self._name)
+        own = self._own_marker()
+        found = self._timers.found.get(self._name)
         if own is None or (own.is_final and found is not None and found.entry.is_active):
             reason = why_not_adoptable(self._machine, self._order, found)
             if not reason:
@@ -176,8 +180,10 @@ class _Move:
         return refused(f"cannot disable {self._name}: {os_error_text(error)}")
 
     def _release(self) -> Steps:
-        order, read_only = self._order, self._machine.read_only
-        own, at = self._own_marker(), self._receipts.time_of(order.job_id)
+        order = self._order
+        read_only = self._machine.read_only
+        own = self._own_marker()
+        at = self._receipts.time_of(order.job_id)
         is_preparation = order.action == "prepare_release"
         if own is None:
             if at is None and not self._before.is_running:

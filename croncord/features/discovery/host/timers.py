@@ -107,7 +107,8 @@ class Timers:
         )
 
     def _timer(self, name: str) -> Found:
-        machine, state = self._machine, self._state(name)
+        machine = self._machine
+        state = self._state(name)
         units = TimerUnits.read(name, self._units)
         marked = TimerFiles(machine, name).read_marker()
         marker = marked.marker if marked else None
@@ -133,7 +134,8 @@ class Timers:
 
     def _obstacle(self, units: TimerUnits, job: TimerJob, *, is_marked: bool) -> str:
         name = units.name
-        state, service = self._state(name), self.service_of(name)
+        state = self._state(name)
+        service = self.service_of(name)
         command = _import_command(name)
         if "yes" in (state["NeedDaemonReload"], service["NeedDaemonReload"]):
             return "its unit files have changed; run `systemctl daemon-reload` first"
@@ -150,7 +152,9 @@ class Timers:
 
     def _unsupported_state(self, units: TimerUnits, *, is_marked: bool) -> str:
         name = units.name
-        state, service, quoted = self._state(name), self.service_of(name), shlex.quote(name)
+        state = self._state(name)
+        service = self.service_of(name)
+        quoted = shlex.quote(name)
         if not is_marked and not self.links_of(name):
             if units.timer is None or not units.timer.is_installable:
                 return f"the timer has no [Install] section; use `{_import_command(name)}` instead"
@@ -164,7 +168,8 @@ class Timers:
 
     def _unsupported_relations(self, units: TimerUnits) -> str:
         name = units.name
-        state, service = self._state(name), self.service_of(name)
+        state = self._state(name)
+        service = self.service_of(name)
         if tied := state.items(*_TIED_TO):
             return f"the timer cannot be stopped independently of {', '.join(sorted(tied))}"
         for folder in self._links.keys() - {UNITS}:

@@ -86,7 +86,8 @@ def _read(event: Record, export: Export, taken: set[str], timezone: str) -> Foun
         _take_category(event, fields, found, category)
         _take_limits(event, fields, found)
     except Refused as why:
-        found.refusal, found.times = str(why), None
+        found.refusal = str(why)
+        found.times = None
         return found
     notes = str(event.get("notes") or "").strip()
     origin = f"From Cronicle, event {key}"
@@ -117,7 +118,8 @@ def _why_never(event: Record, export: Export) -> str:
 
 def _switch_off(event: Record, export: Export, found: Found) -> None:
     """Disable the job as in Cronicle, where a disabled event can still be started by a chain."""
-    never, fields = _why_never(event, export), found.fields
+    never = _why_never(event, export)
+    fields = found.fields
     enabled = is_on(event.get("enabled", 1))
     fields["paused"] = bool(never) or not (enabled or "after" in fields)
     if never:
@@ -128,7 +130,8 @@ def _switch_off(event: Record, export: Export, found: Found) -> None:
         found.remarks.append(
             "the event is disabled but other events can still start it, so the job has no schedule"
         )
-        found.times, fields["schedule"] = None, ["@manual"]
+        found.times = None
+        fields["schedule"] = ["@manual"]
         for name in ("start_at", "end_at"):
             fields.pop(name, None)
     if not {"categories", "plugins"} <= export.lists.keys():
@@ -162,7 +165,8 @@ def _take_timing(event: Record, fields: dict[str, Any], found: Found, timezone: 
     )
     columns = [_column(lists[name], *_RANGES[name]) for name in _RANGES]
     if not all_days and not all_weekdays:
-        columns[2], columns[4] = "*", _weeks(lists["days"], lists["weekdays"])
+        columns[2] = "*"
+        columns[4] = _weeks(lists["days"], lists["weekdays"])
     fields["schedule"] = [" ".join(columns)]
     fields["timezone"] = zone_name
     fields["dst"] = "every"
@@ -385,7 +389,8 @@ def _chain(export: Export, found: Sequence[Found]) -> None:
 
 def _leads_to(wanted: str, start: str, following: Mapping[str, set[str]]) -> bool:
     """Return whether `wanted` is `start` or is downstream of it."""
-    seen, waiting = {start}, [start]
+    seen = {start}
+    waiting = [start]
     while waiting:
         new = following.get(waiting.pop(), set()) - seen
         seen |= new

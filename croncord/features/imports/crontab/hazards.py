@@ -36,7 +36,10 @@ _CHARACTERS_MAX: Final = 1000
 
 def managers(text: str) -> dict[int, str]:
     """Return the tool that writes a line according to the crontab's comments, by line number."""
-    found, of_next, of_block, of_all = {}, "", "", ""
+    found = {}
+    of_next = ""
+    of_block = ""
+    of_all = ""
     for number, raw in enumerate(text.lower().split("\n"), 1):
         line = raw.strip()[:_CHARACTERS_MAX]
         if re.match(r"[-*@~\d]", line):

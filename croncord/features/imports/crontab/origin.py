@@ -192,7 +192,8 @@ class JobsOfCrontabs:
     def of_lost_files(self, folders: Iterable[str], crontabs: Iterable[Crontab]) -> list[str]:
         """Return the names of jobs whose crontab no longer exists in `folders`."""
         present = {self._home.name(crontab) for crontab in crontabs}
-        beginnings, end = tuple(folders), self._home.ending
+        beginnings = tuple(folders)
+        end = self._home.ending
         return [
             str(job["name"])
             for source, jobs in self._by_source.items()
@@ -242,7 +243,8 @@ def pairs(
         jobs: dict[Hashable, list[ExistingJob]] = defaultdict(list)
         for job in reversed(known):
             jobs[key(job.entry, job.name)].append(job)
-        left, matched = [], set()
+        left = []
+        matched = set()
         for entry, name in lines:
             if same := jobs.get(key(entry, name)):
                 matched.add(same[-1].name)

@@ -92,10 +92,12 @@ def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
     # The others may reject fewer lines, but only because they ignore the time zone.
     if _sets_times(text, system=system):
         return CRONIE
-    fewest, best = _rejected_count(text, likely, system=system), likely
+    fewest = _rejected_count(text, likely, system=system)
+    best = likely
     for cron in (CRONIE, BSD):
         if fewest and (count := _rejected_count(text, cron, system=system)) < fewest:
-            fewest, best = count, cron
+            fewest = count
+            best = cron
     return best
 
 

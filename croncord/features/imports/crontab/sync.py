@@ -148,7 +148,8 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     wanted = with_pam(item.spec, item.line, item.pam, now)
     spec, kept = updated(wanted, now)
     if refusal := import_refusal(now, spec, wanted):
-        item.refusal, item.spec = refusal, None
+        item.refusal = refusal
+        item.spec = None
         return
     spec, kept_limits = with_limits(spec, wanted, now)
     item.spec = replace(spec, origin=now.origin) if adds_only_records(spec, now) else spec
@@ -160,7 +161,8 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
 def _keep_earlier_script(item: ImportedLine, line: Entry, now: JobSpec) -> None:
     """Convert the line as the release that imported it did, unless its command has changed."""
     assert item.spec is not None
-    origin, recorded = item.spec.origin, now.origin.imported.get("script")
+    origin = item.spec.origin
+    recorded = now.origin.imported.get("script")
     # Earlier releases left the leading test of some lines alone, such as one before a loop.
     scripts = {it(line.command, line.stdin, line.shell) for it in (earlier_script, plain_script)}
     for script in scripts - {item.spec.script}:

@@ -94,13 +94,15 @@ def _read(job: Record, names: Mapping[str, str], timezone: str) -> Found:
         _take_concurrency(job, fields, found)
         _remark(job, found)
     except Refused as why:
-        found.refusal, found.times = str(why), None
+        found.refusal = str(why)
+        found.times = None
         return found
     fields["paused"] = bool(job.get("disabled")) or "container" in fields
     shown = str(job.get("displayname") or "").strip()
     origin = f"From Dkron, job {job['name']}"
     fields["description"] = (f"{origin}: {shown}" if shown else origin)[:4000]
-    owner, email = str(job.get("owner") or ""), str(job.get("owner_email") or "")
+    owner = str(job.get("owner") or "")
+    email = str(job.get("owner_email") or "")
     if owner or email:
         fields["owner"] = " ".join(filter(None, (owner, f"<{email}>" if email else "")))[:128]
     found.fields = fields
@@ -239,7 +241,9 @@ def _words(command: str) -> tuple[list[str], str]:
         piece = _PIECE.match(command, position)
         if piece is None:
             raise Refused("the command has an unmatched quote or bracket")
-        position, kind, text = piece.end(), piece.lastgroup, piece[piece.lastgroup or 0]
+        position = piece.end()
+        kind = piece.lastgroup
+        text = piece[piece.lastgroup or 0]
         if kind == "operator":
             if text == ">" and word and word[0] in "0123456789":
                 word = None  # the 2 of `2>`
@@ -284,7 +288,8 @@ def _take_schedule(
             f"the imported job uses {timezone} (set by --tz)"
         )
     fields |= {"schedule": [converted.expression], "timezone": converted.timezone, "dst": "every"}
-    start, end = _instant(job, "starts_at"), _instant(job, "expires_at")
+    start = _instant(job, "starts_at")
+    end = _instant(job, "expires_at")
     if start:
         fields["start_at"] = start.isoformat()
     if end:
@@ -332,7 +337,8 @@ def _take_target(job: Record, fields: dict[str, Any], found: Found) -> None:
 
 def _check_parent(job: Record, found: Mapping[str, Found]) -> bool:
     """Reject a job whose parent is rejected; return whether it was newly rejected."""
-    own, parent = found[str(job["name"])], found.get(str(job.get("parent_job") or ""))
+    own = found[str(job["name"])]
+    parent = found.get(str(job.get("parent_job") or ""))
     if parent is None or not parent.refusal or own.refusal:
         return False
     own.refusal = f"the job depends on {parent.label}, which is not imported"

@@ -34,7 +34,8 @@ _UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 1e-3, "us": 1e-6, "µs": 1e-6,
 _DURATION = re.compile(r"(\d+\.?\d*|\.\d+)(h|ms|us|µs|ns|m|s)")
 _DURATION_CHARACTERS_MAX = 64
 """Searching a text for `_DURATION` takes cubic time."""
-_DAY, _WEEKDAY = 3, 5
+_DAY = 3
+_WEEKDAY = 5
 
 
 class ConvertedSchedule(NamedTuple):
@@ -73,7 +74,8 @@ def read_schedule(text: str, timezone: str) -> ConvertedSchedule:
     """Convert a Dkron schedule. Raises Refused."""
     text = text.strip()
     if match := _ZONE.fullmatch(text):
-        timezone, text = match[1], match[2].strip()
+        timezone = match[1]
+        text = match[2].strip()
     if text in ("", "@manually"):
         return ConvertedSchedule("@manual", timezone, None)
     word, _, rest = text.partition(" ")
@@ -130,7 +132,8 @@ def _cron(text: str, timezone: str) -> ConvertedSchedule:
         zone = zone_info(timezone)
     except ScheduleError as error:
         raise Refused(f"timezone: {error.message}") from None
-    sets, stars = [], []
+    sets = []
+    stars = []
     for column, (low, high) in zip(columns, _FIELDS, strict=True):
         numbers, is_star = _numbers(column, low, high)
         sets.append(numbers)
@@ -163,12 +166,15 @@ def _numbers(column: str, low: int, high: int) -> tuple[frozenset[int], bool]:
             raise Refused(f"cannot parse {item!r} in the schedule")
         step = int(match[3] or 1)
         if match[1] in ("*", "?"):
-            first, last = low, high
+            first = low
+            last = high
             is_star = is_star or step == 1
         elif match[2]:
-            first, last = _number(match[1], high), _number(match[2], high)
+            first = _number(match[1], high)
+            last = _number(match[2], high)
         elif match[3]:  # `5/15` starts at 5, and continues to the highest value
-            first, last = _number(match[1], high), high
+            first = _number(match[1], high)
+            last = high
         else:
             first = last = _number(match[1], high)
         if step < 1 or not low <= first <= last <= high:

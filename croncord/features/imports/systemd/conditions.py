@@ -57,7 +57,8 @@ class Conditions:
     def __init__(
         self, timer: Unit, service: Unit, without: Collection[str], notes: list[str]
     ) -> None:
-        self._timer, self._service = timer, service
+        self._timer = timer
+        self._service = service
         self._waived = waived_names(without)
         self._notes = notes
 
@@ -144,7 +145,9 @@ def _test(unit: Unit, family: str, kind: str, value: str) -> _Test:
     """Convert one value of a directive. Raises ValueError."""
     parts = _VALUE.fullmatch(value)
     assert parts is not None
-    pipe, negation, argument = parts[1], parts[2], unit.expand(parts[3])
+    pipe = parts[1]
+    negation = parts[2]
+    argument = unit.expand(parts[3])
     access = ""
     if kind in _ON_PATHS:
         argument = str(_absolute(argument))

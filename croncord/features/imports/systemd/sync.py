@@ -74,7 +74,8 @@ def plan_timers(
             message = f"two different timers are named {converted.label}"
             raise ConfigError(message, hint="Import them separately, one of them with --prefix.")
     items = read_found(found.values(), prefix=home.prefix, paused=paused, now=now, count=0)
-    source, suffix = source_of(home, options.user), options.user or home.machine
+    source = source_of(home, options.user)
+    suffix = options.user or home.machine
     compare(items, current, known, source=source, suffix=suffix, paused=paused)
     _note_missed_times(items, known, timers, now)
     return items
@@ -105,7 +106,8 @@ def compare(
             _update(item, wanted, fields, known[item.label], paused=paused)
         elif name := free_name(wanted.name, suffix or "systemd", current, taken):
             taken.add(name)
-            item.spec, item.change = replace(wanted, name=name), "create"
+            item.spec = replace(wanted, name=name)
+            item.change = "create"
         else:
             item.spec = None
             item.refusal = f"{name_conflict(current[wanted.name])}; rename it or use a prefix"
@@ -130,7 +132,8 @@ def _update(
         fields = [name for name in fields if name not in adopted]
     spec, item.kept = updated(wanted, now, fields)
     if refusal := import_refusal(now, spec, wanted):
-        item.refusal, item.spec = refusal, None
+        item.refusal = refusal
+        item.spec = None
         return
     if adopted:
         item.kept = [*item.kept, "script"]  # `spec` has only its digest
@@ -151,7 +154,8 @@ def _note_missed_times(
     """Add a note to each persistent timer that fell due while its job waited for this import."""
     triggered = {it.name: it.triggered_at for it in timers}
     for item in items:
-        job, spec = known.get(item.label), item.spec
+        job = known.get(item.label)
+        spec = item.spec
         if job is None or spec is None:
             continue
         is_activated = job["paused"] and not spec.paused

@@ -125,7 +125,8 @@ class ActiveAlerts:
             return
         yield from map(self._standing, _standing_alerts_of(state, job, now))
         if job.id in state.jobs:
-            problems, known = self._problems.of_job(state, job, now), self._of_runs.get(job.id)
+            problems = self._problems.of_job(state, job, now)
+            known = self._of_runs.get(job.id)
             if known is None or known[0] is not problems:
                 known = self._of_runs[job.id] = problems, _run_alerts(state, job, problems, now)
             yield from known[1]

@@ -97,7 +97,8 @@ class UnusualRuns(LeaderTask):
 
     def _long_runs(self, now: datetime) -> list[Run]:
         """Return the active runs whose elapsed time has grown enough to check them again."""
-        state, runs = self._replica.state, self._replica.state.open_runs
+        state = self._replica.state
+        runs = self._replica.state.open_runs
         self._seen = {run_id: seconds for run_id, seconds in self._seen.items() if run_id in runs}
         found = []
         for run in runs.values():

@@ -78,7 +78,8 @@ def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
 
 def seconds_of(run: Run, now: datetime | None = None) -> float | None:
     """Return the duration of a running or successful run; None if it is unknown."""
-    began, ended = run.started_at or run.claimed_at, run.finished_at or now
+    began = run.started_at or run.claimed_at
+    ended = run.finished_at or now
     if began is None or ended is None or run.state not in (RunState.SUCCEEDED, RunState.RUNNING):
         return None
     return max(0.0, (ended - began).total_seconds())
@@ -99,7 +100,8 @@ def _line_count(count: int) -> str:
 
 
 def _took(usual: Baseline) -> str:
-    low, high = _span(usual.low), _span(usual.high)
+    low = _span(usual.low)
+    high = _span(usual.high)
     if low == high:
         return f"{usual.of} took {high}"
     number, _, unit = low.partition(" ")
@@ -107,7 +109,8 @@ def _took(usual: Baseline) -> str:
 
 
 def _printed(usual: Baseline) -> str:
-    low, high = f"{usual.low:,.0f}", f"{usual.high:,.0f}"
+    low = f"{usual.low:,.0f}"
+    high = f"{usual.high:,.0f}"
     return f"{usual.of} printed {high if low == high else f'{low} to {high}'} lines"
 
 

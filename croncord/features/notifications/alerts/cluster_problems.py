@@ -85,15 +85,18 @@ def _reported(vitals: Mapping[str, Vitals]) -> Iterator[ClusterProblem]:
 
 async def watch_cluster_problems(services: Services) -> None:
     """Store the changes while this member is the leader; cancel to stop."""
-    replica, clock = services.replica, services.clock
-    term, checks = 0, LastingChecks(services)
+    replica = services.replica
+    clock = services.clock
+    term = 0
+    checks = LastingChecks(services)
     while True:
         await sleep_in_step(clock, CHECK_SECONDS)
         status = replica.status()
         if status.role != "leader":
             continue
         if term != status.term:  # let the other nodes report first
-            term, checks = status.term, LastingChecks(services)
+            term = status.term
+            checks = LastingChecks(services)
             continue
         try:
             await store_changes(services, checks, term)
@@ -103,8 +106,10 @@ async def watch_cluster_problems(services: Services) -> None:
 
 async def store_changes(services: Services, checks: LastingChecks, term: int) -> None:
     """Propose all changes at once, so that a chat gets those with one cause in one message."""
-    found, replica = await checks.changes(), services.replica
-    now, by = to_milliseconds(services.clock.now()), f"node:{services.name}"
+    found = await checks.changes()
+    replica = services.replica
+    now = to_milliseconds(services.clock.now())
+    by = f"node:{services.name}"
     found += changes(replica.state, services.state_client.node_reports(), services.policy, now)
     commands = (
         SetClusterProblem(at=now, by=by, term=term, problem=it, has_ended=has_ended)

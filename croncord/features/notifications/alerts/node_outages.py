@@ -93,7 +93,8 @@ class NodeOutages(LeaderTask):
         return to_milliseconds(self._clock.now())
 
     def _count(self) -> None:
-        state, now = self._replica.state, self._clock.monotonic()
+        state = self._replica.state
+        now = self._clock.monotonic()
         # A member that was suspended saw nothing in that time.
         passed = min(now - self._counted_at, 2 * self.interval_seconds)
         self._counted_at = now

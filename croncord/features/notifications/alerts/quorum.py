@@ -71,13 +71,15 @@ class QuorumAlarm:
                 await sleep_in_step(self._clock, LOOK_SECONDS)
 
     def _check(self) -> None:
-        status, now = self._replica.status(), self._clock.monotonic()
+        status = self._replica.status()
+        now = self._clock.monotonic()
         if status.has_quorum:
             # After a restart, the channels are unknown until the log has been applied.
             known = {it for it in self._from_earlier if it in self._replica.state.channels}
             self._from_earlier -= known
             self._add("quorum", tuple(sorted({*self._notified, *known})))
-            self._lost_at, self._notified = None, ()
+            self._lost_at = None
+            self._notified = ()
             return
         if self._lost_at is None:
             self._lost_at = now
@@ -88,7 +90,8 @@ class QuorumAlarm:
             self._add("no_quorum", rule.channels, status.refusal)
 
     def _add(self, kind: Kind, channels: tuple[str, ...], detail: str = "") -> None:
-        at, reason = self._clock.now(), AUTONOMOUS if self._replica.state.delegations else ""
+        at = self._clock.now()
+        reason = AUTONOMOUS if self._replica.state.delegations else ""
         for channel in channels:
             queue = self._waiting.setdefault(channel, deque())
             if len(queue) > _WAITING_MAX:

@@ -95,7 +95,8 @@ class Deadlines:
     def _causes(self, state: ClusterState, active: dict[str, list[Run]]) -> dict[str, Causes]:
         """Return, by job ID, the active upstream runs and the runs that ended without success."""
         if self._definitions != state.definitions_digest:
-            self._definitions, self._downstream = state.definitions_digest, {}
+            self._definitions = state.definitions_digest
+            self._downstream = {}
         causes: defaultdict[str, Causes] = defaultdict(dict)
         for job_id, runs in active.items():
             if downstream := self._downstream_of(state, job_id):
@@ -160,7 +161,8 @@ class Deadlines:
 
 def late_report_deadline(state: ClusterState, job_id: str) -> datetime | None:
     """Return the last deadline that a success in a job's late reports has missed."""
-    job, runs = state.jobs.get(job_id), LATE_REPORTS.of(state)[job_id].slowest_runs.values()
+    job = state.jobs.get(job_id)
+    runs = LATE_REPORTS.of(state)[job_id].slowest_runs.values()
     if job is None or not job.spec.must_end_by:
         return None
     try:
@@ -188,7 +190,8 @@ def _is_required(  # noqa: PLR0917
 
 def _is_stopped(state: ClusterState, due: datetime, at: datetime, job: Job) -> bool:
     """Whether a step is paused, or its calendars and dates allow no start before the deadline."""
-    spec, timetable = job.spec, Timetable(job, state.calendars)
+    spec = job.spec
+    timetable = Timetable(job, state.calendars)
     if (
         spec.paused
         or (spec.end_at and spec.end_at <= due)

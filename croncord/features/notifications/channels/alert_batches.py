@@ -29,7 +29,9 @@ async def post_alerts(
     sizes: SizeLimits, channel: Channel, to: Address, alerts: list[_Json]
 ) -> Receipt:
     """Post all alerts, also after some are rejected. Raises DeliveryError."""
-    batches, receipt, rejection = _Batches(to, alerts), Receipt(), None
+    batches = _Batches(to, alerts)
+    receipt = Receipt()
+    rejection = None
     while batches.start < len(alerts):
         try:
             receipt = await sizes.send(channel, batches.fit)

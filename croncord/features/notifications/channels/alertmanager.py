@@ -79,10 +79,12 @@ class _Alert:
 
     def follow(self, active: ActiveAlert, recent: Notification | None) -> None:
         """Take the newest description that is still true."""
-        self.problems, basic = active.problems, active.notification
+        self.problems = active.problems
+        basic = active.notification
         # The state has the nodes that are still down, and the first notification has them all.
         if basic.outage or basic.cluster_problem:
-            self.notice, self.is_described = basic, True
+            self.notice = basic
+            self.is_described = True
             return
         if not self.problems or basic.kind not in ("failure", "late"):
             self.notice = recent or (self.notice if self.is_described else basic)
@@ -90,7 +92,8 @@ class _Alert:
             return
         known = (recent, self.notice) if self.is_described else (recent,)
         found = next((it for it in known if it and _reports(it, self.problems)), None)
-        self.notice, self.is_described = found or basic, found is not None
+        self.notice = found or basic
+        self.is_described = found is not None
 
 
 def _reports(notification: Notification, problems: Sequence[Problem]) -> bool:
@@ -161,7 +164,8 @@ def _annotations(alert: _Alert, notification: Notification, facts: JobFacts) -> 
         told = {problem_key(notification)}
         if notification.is_paused:
             told.add(f"auto_pause/{notification.job_id}")
-        summary, lines = headline(notification, facts), circumstances(notification, facts)
+        summary = headline(notification, facts)
+        lines = circumstances(notification, facts)
         others = [it for it in alert.problems if it.key not in told]
     else:
         first, *others = alert.problems
@@ -219,7 +223,8 @@ class Alertmanagers:
             return await self._post(channel, [self._encode(labels, alert, ONE_OFF_LIFETIME)])
         subject = notification.job_id or _CLUSTER
         if notification.kind in ("no_quorum", "quorum"):
-            subject, self._no_quorum = _QUORUM, notification if labels else None
+            subject = _QUORUM
+            self._no_quorum = notification if labels else None
         self._find_destinations()
         destination = self._destination(channel)
         if notification.kind == "recovery" and subject not in destination.alerts:
@@ -243,7 +248,8 @@ class Alertmanagers:
             alerts.setdefault(alert_labels, _Alert(notification, starts_at=notification.at))
         known = destination.firing(subject, labels)
         if known and _only_adds_failure(notification, known):
-            known.notice, known.is_described = notification, True
+            known.notice = notification
+            known.is_described = True
         else:
             self._update(subject, {labels: notification})
         return await self._send_subjects(destination, [subject])
@@ -313,7 +319,8 @@ class Alertmanagers:
         return channels_of(job, state.notify_rule), self._alerts.of_job(state, job, now)
 
     def _update(self, subject: str, recent: Mapping[Labels, Notification]) -> None:
-        state, now = self._replica.state, self._clock.now()
+        state = self._replica.state
+        now = self._clock.now()
         names, alerts = self._active(subject, now)
         active = {labels_of(state, it.notification): it for it in alerts}
         channels = (state.channels[name] for name in names if name in state.channels)
@@ -371,7 +378,8 @@ class Alertmanagers:
         return encoded | {"generatorURL": link} if link else encoded
 
     def _annotations_of(self, alert: _Alert) -> dict[str, str]:
-        state, notification = self._replica.state, alert.notice
+        state = self._replica.state
+        notification = alert.notice
         job = state.jobs.get(notification.job_id)
         inputs = notification, alert.problems, alert.resolved_at, job
         if alert.rendered is None or alert.rendered[0] != inputs:

@@ -55,7 +55,8 @@ def base_url(state: ClusterState, node: str) -> str:
 
 def job_facts(state: ClusterState, notification: Notification) -> JobFacts:
     """Include the job's time zone, in which a message shows times, and the limit of a timeout."""
-    job, timeouts = state.jobs.get(notification.job_id), _timeouts(state, notification)
+    job = state.jobs.get(notification.job_id)
+    timeouts = _timeouts(state, notification)
     if job is None:
         return JobFacts(timeouts=timeouts)
     description = JobMask([job]).text(_description(job.spec))
@@ -141,9 +142,11 @@ async def _log_end(
         await asyncio.sleep(0.1)  # a ping's log is attached after its result
     if run is None:
         return ""
-    key, holders = LogKey(run.id, result.attempt), run.replicas
+    key = LogKey(run.id, result.attempt)
+    holders = run.replicas
     offset = await logs.tail_offset(key, lines_max + 1, holders=holders)
-    end, text = bytearray(), LogText()
+    end = bytearray()
+    text = LogText()
     async for chunk in logs.read(key, holders=holders, offset=offset, expected_bytes=run.log.bytes):
         if not chunk.is_preview:
             end += text.add(chunk.data, is_marker=chunk.is_gap)

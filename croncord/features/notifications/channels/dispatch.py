@@ -209,7 +209,8 @@ def _webhook(url: str, template: str, cluster_url: str, message: Message) -> Req
 
 
 def _payload(cluster_url: str, message: Message) -> dict[str, Any]:
-    notification, facts = message.notice, message.facts
+    notification = message.notice
+    facts = message.facts
     body = payload(
         message.id, notification, cluster_id=message.cluster_id, url=cluster_url, facts=facts
     )

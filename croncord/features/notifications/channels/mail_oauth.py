@@ -39,7 +39,8 @@ class AccessTokens:
             now = time.time()  # a monotonic clock stops while the machine is suspended
             if self._credentials != (oauth, client_secret) or now >= self._renew_at:
                 response = await _request(oauth, client_secret)
-                self._credentials, self._token = (oauth, client_secret), response.access_token
+                self._credentials = (oauth, client_secret)
+                self._token = response.access_token
                 self._renew_at = now + response.expires_in - _RENEWAL_MARGIN_SECONDS
             return self._token
 

@@ -94,7 +94,8 @@ class SizeLimits:
 
         Each rejection for size halves that number. The last attempt is the shortest request.
         """
-        request, halvings = fit(self._bytes_max(channel)), 0
+        request = fit(self._bytes_max(channel))
+        halvings = 0
         while True:
             try:
                 return _noted(await request.send(), request)

@@ -92,7 +92,8 @@ class Session:
             self._client.close()
 
     async def _connect(self) -> None:
-        client, smtp = self._client, self._smtp
+        client = self._client
+        smtp = self._smtp
         try:
             await self._step("the greeting", client.connect(), self._greeting_seconds)
         except SmtpError as error:
@@ -109,7 +110,8 @@ class Session:
         await self._step("EHLO", self._greet())
 
     def _encryption_hint(self, error: SmtpError) -> str:
-        cause, smtp = error.__cause__, self._smtp
+        cause = error.__cause__
+        smtp = self._smtp
         if isinstance(cause, ssl.SSLError) and cause.reason == "WRONG_VERSION_NUMBER":
             return (
                 f"; port {smtp.port} does not use implicit TLS, so set the SMTP security to "
@@ -134,7 +136,8 @@ class Session:
             await client.helo(hostname=name)
 
     async def _authenticate(self) -> None:
-        client, smtp = self._client, self._smtp
+        client = self._client
+        smtp = self._smtp
         offered = client.server_auth_methods
         usable = (
             {"xoauth2": client.auth_xoauth2}

@@ -30,7 +30,8 @@ class _Window:
     """At most `count` requests in any period of that length."""
 
     def __init__(self, count: int, seconds: float) -> None:
-        self.count, self._seconds = count, seconds
+        self.count = count
+        self._seconds = seconds
         self._times: deque[float] = deque(maxlen=count)
 
     def free_at(self, requests: int) -> float:
@@ -48,7 +49,8 @@ class _Bucket:
     """A token bucket: `count` requests at once, and one more after each interval."""
 
     def __init__(self, count: int, interval: float) -> None:
-        self.count, self._interval = count, interval
+        self.count = count
+        self._interval = interval
         self._full_at = -math.inf
 
     def free_at(self, requests: int) -> float:
@@ -130,8 +132,10 @@ class Budgets:
         return self._budgets[key]
 
     def _replay(self, state: ClusterState, key: tuple[str, str]) -> None:
-        now, ticks = self._clock.now(), self._clock.monotonic()
-        times, cut_off = [], []
+        now = self._clock.now()
+        ticks = self._clock.monotonic()
+        times = []
+        cut_off = []
         for channel in state.channels.values():
             if _budget_key(state, channel) == key:
                 ages = ((now - it).total_seconds() for it in recent_attempts(state, channel.name))

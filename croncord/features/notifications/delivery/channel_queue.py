@@ -87,7 +87,9 @@ class ChannelQueue:
 
     def __init__(self, channel: Channel, smtp: Smtp, clock: Clock, *, since: float) -> None:
         """`since`: when this leader began. The previous one may have sent until then."""
-        self._channel, self._smtp, self._clock = channel, smtp, clock
+        self._channel = channel
+        self._smtp = smtp
+        self._clock = clock
         self._under_way: dict[bool, tuple[Turn, float]] = {}
         """By `is_urgent`, with its start."""
         self._ended_at = since
@@ -103,9 +105,11 @@ class ChannelQueue:
 
     def follow(self, state: ClusterState) -> None:
         """Retry everything if the channel or its SMTP server was saved since the last call."""
-        channel, smtp = state.channels[self._channel.name], state.notify_rule.smtp
+        channel = state.channels[self._channel.name]
+        smtp = state.notify_rule.smtp
         if channel != self._channel or (channel.kind == "email" and smtp != self._smtp):
-            self._channel, self._smtp = channel, smtp
+            self._channel = channel
+            self._smtp = smtp
             self._resolved.clear()
             self._retry_all(state)
 
@@ -132,7 +136,8 @@ class ChannelQueue:
         return [*takewhile(lambda it: not self._may_resolve(state, it), routine)]
 
     def _may_resolve(self, state: ClusterState, delivery: Delivery) -> bool:
-        notification, name = delivery.notice, self._channel.name
+        notification = delivery.notice
+        name = self._channel.name
         if not ends_incident(notification):
             return False
         if name in CHANNEL_ERRORS.of(state):  # finishing it would count as a sign of life
@@ -159,7 +164,8 @@ class ChannelQueue:
         return turn if turn.is_urgent else self._combined(state, turn, budget)
 
     def _choose(self, state: ClusterState) -> Turn | None:
-        name, queue = self._channel.name, state.deliveries
+        name = self._channel.name
+        queue = state.deliveries
         if test := next(filter(_is_new_test, queue.about(name, _TESTS)), None):
             return Turn((test,), is_urgent=True)
         if alert := self._first_due(queue.alerts(name)):
@@ -226,7 +232,8 @@ class ChannelQueue:
         return Turn((probe,), is_urgent=not is_routine(probe.notice), is_probe=True)
 
     def _may_overtake(self, state: ClusterState, delivery: Delivery, backoff: _Backoff) -> bool:
-        failed, subject = backoff.turn.first, incident_key(delivery.notice)
+        failed = backoff.turn.first
+        subject = incident_key(delivery.notice)
         if delivery.id == failed.id or is_rejected(delivery):
             return False
         if subject == incident_key(failed.notice):
@@ -274,7 +281,8 @@ class ChannelQueue:
         has_waited = self._clock.now() - turn.first.created_at >= COMBINE_AFTER
         if self._channel.kind not in PEOPLES_KINDS or turn.is_probe or not has_waited:
             return turn
-        lane, seconds = state.deliveries.routine(self._channel.name), _CATCH_UP_SECONDS
+        lane = state.deliveries.routine(self._channel.name)
+        seconds = _CATCH_UP_SECONDS
         has_room = budget.routine_at(len(lane)) <= self._clock.monotonic() + seconds
         if has_room and len(lane) * self._apart_seconds(turn) <= seconds:
             return turn
@@ -300,7 +308,8 @@ class ChannelQueue:
         self._released.discard(turn.first.id)
 
     def note_success(self, state: ClusterState, turn: Turn) -> None:
-        notification, backoff = turn.first.notice, self._backoff
+        notification = turn.first.notice
+        backoff = self._backoff
         if self._channel.kind in INCIDENT_TOOLS and ends_incident(notification):
             self._resolved.add(incident_key(notification))
         if backoff and not backoff.is_requested:
@@ -314,7 +323,8 @@ class ChannelQueue:
 
     def note_failure(self, turn: Turn, failure: DeliveryError) -> bool:
         """Back off if the whole channel may be affected. Return whether only this delivery is."""
-        delivery, wait_seconds = turn.first, failure.wait_seconds
+        delivery = turn.first
+        wait_seconds = failure.wait_seconds
         is_singled_out = delivery.id in self._singled_out or is_rejected(delivery)
         self._singled_out.discard(delivery.id)
         if failure.reached or (is_singled_out and wait_seconds is None):
@@ -334,7 +344,9 @@ class ChannelQueue:
         return is_extra or (is_beside_alert and self._is_held(turn.first))
 
     def _back_off(self, turn: Turn, requested_seconds: float | None) -> None:
-        now, ticks, last = self._clock.now(), self._clock.monotonic(), self._backoff
+        now = self._clock.now()
+        ticks = self._clock.monotonic()
+        last = self._backoff
         times = last.times + 1 if last and last.turn.is_urgent == turn.is_urgent else 1
         seconds = requested_seconds
         if seconds is None:

@@ -37,7 +37,8 @@ def digest(deliveries: Sequence[Delivery], now: datetime, *, dropped: int) -> De
         by_job[it.notice.job][it.notice.kind] += 1 + it.notice.more
     total = sum(by_job.values(), Counter[Kind]())
     jobs = sorted(by_job, key=lambda job: ([-by_job[job][it] for it in _WHAT], job))
-    first, last = deliveries[0], deliveries[-1]
+    first = deliveries[0]
+    last = deliveries[-1]
     period = span(max(1, round((now - first.created_at).total_seconds())))
     named = shlex.quote(jobs[0]) if len(jobs) == 1 else "NAME"
     lines = [

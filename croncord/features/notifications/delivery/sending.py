@@ -35,9 +35,13 @@ class Sending:
     """Lasts for one term. It sets `wakeup` when there is something to commit or to start."""
 
     def __init__(self, replica: Replica, clock: Clock, send: Send, wakeup: asyncio.Event) -> None:
-        self._replica, self._clock, self._send, self._wakeup = replica, clock, send, wakeup
+        self._replica = replica
+        self._clock = clock
+        self._send = send
+        self._wakeup = wakeup
         self._queues: dict[str, ChannelQueue] = {}
-        self._began_at, self._budgets = clock.monotonic(), Budgets(clock)
+        self._began_at = clock.monotonic()
+        self._budgets = Budgets(clock)
         self._tasks: set[asyncio.Task[None]] = set()
         self.results: dict[str, DeliveryResult] = {}
         """Uncommitted results, by delivery ID."""
@@ -46,7 +50,8 @@ class Sending:
 
     def start(self) -> float:
         """Start what is due, once all results are committed. Return the seconds until more is."""
-        state, wait_seconds = self._replica.state, math.inf
+        state = self._replica.state
+        wait_seconds = math.inf
         for name in self._queues.keys() - state.channels.keys():
             del self._queues[name]
         for name in _longest_waiting_first(state):
@@ -58,7 +63,8 @@ class Sending:
             self._queues[channel.name] = ChannelQueue(
                 channel, state.notify_rule.smtp, self._clock, since=self._began_at
             )
-        queue, budget = self._queues[channel.name], self._budgets.of(state, channel)
+        queue = self._queues[channel.name]
+        budget = self._budgets.of(state, channel)
         queue.follow(state)
         turn = queue.next_turn(state, budget)
         is_urgent = isinstance(turn, Turn) and turn.is_urgent
@@ -110,11 +116,13 @@ class Sending:
             self._note_counted(turn, receipt)
 
     async def _try(self, channel: Channel, turn: Turn) -> tuple[Receipt, DeliveryError | None]:
-        receipt, failure = Receipt(), None
+        receipt = Receipt()
+        failure = None
         try:
             receipt = await self._attempt(channel, turn)
         except DeliveryError as error:
-            receipt, failure = Receipt(refused=error.refused), error
+            receipt = Receipt(refused=error.refused)
+            failure = error
         except Exception as bug:  # noqa: BLE001 - a restart would delay the other channels
             report_failure(f"sending a notification to {channel.name}", bug)
             message = "internal error while sending the notification; see the daemon log"
@@ -130,7 +138,8 @@ class Sending:
 
     async def _attempt(self, channel: Channel, turn: Turn) -> Receipt:
         """Send the notification, or first count the copy that an earlier leader left unconfirmed."""
-        state, delivery = self._replica.state, turn.first
+        state = self._replica.state
+        delivery = turn.first
         if delivery.sent_by:
             raise DeliveryError(
                 f"the leader changed while {delivery.sent_by.removeprefix('node:')} waited for the "

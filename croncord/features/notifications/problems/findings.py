@@ -111,7 +111,8 @@ class Findings:
         self, state: ClusterState, alerts: Mapping[str, Notification], now: datetime, scope: Scope
     ) -> dict[str, Finding]:
         """Return the findings in scope. `alerts` is a copy of `NEW_ALERTS` from before the call."""
-        listed, job_ids = {}, scope.job_ids
+        listed = {}
+        job_ids = scope.job_ids
         if job_ids is None:
             listed = {it.key: it for it in self.of_cluster(state, now)}
             job_ids = self._problems.job_ids(state)
@@ -119,14 +120,17 @@ class Findings:
             if job := state.jobs.get(job_id):
                 listed |= {it.key: it for it in self._problems.of_job(state, job, now)}
         over = {key: _from_alert(key, it) for key, it in alerts.items() if key not in listed}
-        needed, problems, node_alerts = NeededNodes(state), {}, {}
+        needed = NeededNodes(state)
+        problems = {}
+        node_alerts = {}
         async for key, it in paced((listed | over).items()):
             problems[key] = self._with_cause(state, it)
             if problems[key].cause == NODES and it.kind == "failure":
                 node_alerts[it.job_id] = needed.alert_of(it.job_id)
         found = {}
         async for key, it in paced(problems.items()):
-            job, node_alert = notified_job(state, it.job_id), node_alerts.get(it.job_id)
+            job = notified_job(state, it.job_id)
+            node_alert = node_alerts.get(it.job_id)
             found[key] = Finding(
                 it,
                 group=_group(state, it, problems, node_alert, now),
@@ -160,7 +164,8 @@ class Findings:
         cause = Cause(problem.cause, problem.detail)
         if problem.kind == "failure":
             # The summary is in the stamp, because a late result corrects a lost run.
-            stamp, known = (problem.run_id, problem.summary), self._causes.get(problem.key)
+            stamp = (problem.run_id, problem.summary)
+            known = self._causes.get(problem.key)
             if known is None or known[0] != stamp:
                 run = state.run(problem.run_id) or self._record_of(problem.run_id)
                 if run is not None:
@@ -191,7 +196,8 @@ class Findings:
     def ending(self, state: ClusterState, row: Reported, now: datetime) -> ProblemChange | None:
         """Say how a problem has ended. None if it has returned since `find`."""
         known = replace(row.problem, status="ended", ended_at=row.problem.ended_at or now)
-        kind, job = known.key.partition("/")[0], state.jobs.get(known.job_id)
+        kind = known.key.partition("/")[0]
+        job = state.jobs.get(known.job_id)
         if kind == NODES:
             return _nodes_ending(state, known, row.causes[0].split("\n"))
         if kind == AWAITED_KIND and have_all_returned(state, known.since):
@@ -211,7 +217,8 @@ class Findings:
 
 def _end_of_job(state: ClusterState, job: Job, row: Reported, others: Sequence[Problem]) -> str:
     """Say how a job's problem has ended. It has recovered only if it has no other."""
-    kind, since = row.problem.key.partition("/")[0], row.problem.since
+    kind = row.problem.key.partition("/")[0]
+    since = row.problem.since
     remark = STILL_OPEN + others[0].summary if others else ""
     if kind == "failure" and was_given_up(state, job.id, since):
         return GIVEN_UP_SUMMARY + remark

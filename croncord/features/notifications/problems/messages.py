@@ -68,7 +68,8 @@ def in_order(rows: Sequence[Reported]) -> list[Reported]:
     sizes = Counter(it.group for it in rows)
 
     def rank(row: Reported) -> tuple[Section, bool, int, bool, str]:
-        it, kind = row.problem, row.problem.key.partition("/")[0]
+        it = row.problem
+        kind = row.problem.key.partition("/")[0]
         is_common = sizes[row.group] > _COMMON_FROM
         leaves_none_open = STILL_OPEN not in it.summary
         return section_of(it), leaves_none_open, _KIND_ORDER.index(kind), is_common, it.name
@@ -93,7 +94,8 @@ def _named(rows: Sequence[Reported]) -> tuple[ProblemChange, ...]:
 def compose(rows: Sequence[Reported], alert: Notification | None, now: datetime) -> Notification:
     """Return one message for sorted rows. `alert` describes the first of them in full."""
     changes = [it.problem for it in rows]
-    first, groups = changes[0], {it.group for it in rows}
+    first = changes[0]
+    groups = {it.group for it in rows}
     is_one_subject = len({it.job_id or it.key for it in changes}) == 1
     node_news = {it.status for it in changes if _is_node(it)} - {"open"}
     counts = Counter(it.status for it in changes)

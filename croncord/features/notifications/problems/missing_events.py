@@ -76,9 +76,11 @@ class _Gaps:
 
     def __init__(self, state: ClusterState, space: QueueSpace, now: datetime) -> None:
         self.missing: list[MissedAlert] = []
-        self._space, self._now = space, now
+        self._space = space
+        self._now = now
         self._listening = {it for it in state.channels if records_alerts(state, it)}
-        self._alerted, self._queued = ALERTED.of(state), queued_alerts(state)
+        self._alerted = ALERTED.of(state)
+        self._queued = queued_alerts(state)
 
     def lacking(self, problem: str, channels: Iterable[str]) -> list[str]:
         return [it for it in channels if self._lacks(it, problem) and not self._space.is_full(it)]

@@ -22,7 +22,8 @@ class NeededNodes:
     """Serves one comparison."""
 
     def __init__(self, state: ClusterState) -> None:
-        self._state, self._admission = state, Admission.from_reports(state)
+        self._state = state
+        self._admission = Admission.from_reports(state)
         self._alerts = {
             name: alert
             for alert in NODE_ALERTS.of(state).values()

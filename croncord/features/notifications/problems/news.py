@@ -98,16 +98,20 @@ def while_open(row: Reported | None, found: Finding, now: datetime) -> Reported:
         heard = "open" if awaits_end(row) else row.heard
         fresh = new_row(found, now, status)
         return replace(fresh, heard=heard, causes=causes, delivery=row.delivery)
-    problem, status, waits_since = found.problem, row.problem.status, row.waits_since
+    problem = found.problem
+    status = row.problem.status
+    waits_since = row.waits_since
     if status == "ended":  # it is back before the channel has heard of its end
-        status, waits_since = "open", None
+        status = "open"
+        waits_since = None
     is_other_error = _is_last_unheard(causes) and not is_unannounced(row)
     is_repetition = waits_since is None and (causes != row.causes or _has_spread(row, found))
     if is_other_error or is_repetition:
         status, waits_since = "changed", waits_since or now
     if waits_since is None and row.heard == "unstable" and _is_lasting(found, now):
         row, status, waits_since = replace(row, heard="open"), "open", now
-    change, group = _change(found, status, min(row.problem.since, found.since or now)), row.group
+    change = _change(found, status, min(row.problem.since, found.since or now))
+    group = row.group
     if is_other_error and problem.cause != causes[-1]:  # a known error must not displace it
         change = replace(change, detail=row.problem.detail)
     elif _follows_group(row, found):
@@ -158,7 +162,8 @@ def _has_other_error(problem: ProblemChange) -> bool:
 
 def _with_cause(row: Reported, problem: Problem) -> tuple[str, ...]:
     """Return the row's causes. Of those that the channel has not heard, only the newest counts."""
-    cause, heard = problem.cause, _heard_causes(row.causes)
+    cause = problem.cause
+    heard = _heard_causes(row.causes)
     if not cause or cause in heard:  # empty: retention took the run record
         return row.causes
     keeps_changing = len(heard) > _NEW_CAUSES_MAX and not has_unheard_cause(row)
@@ -278,7 +283,8 @@ def after_end(
 
 
 def after_sending(row: Reported, now: datetime) -> Reported:
-    status, announced_at = row.problem.status, min(row.announced_at or now, now)
+    status = row.problem.status
+    announced_at = min(row.announced_at or now, now)
     if status == "changed" and has_unheard_cause(row):
         announced_at = now
     causes = tuple(dict.fromkeys(row.causes))

@@ -60,7 +60,9 @@ class Report:
         progress: Progress | None = None,
     ) -> None:
         """With `progress` from an earlier comparison, it covers only what has changed since."""
-        self._state, self._findings, self._now = state, findings, now
+        self._state = state
+        self._findings = findings
+        self._now = now
         self._progress = progress or Progress()
         self._scope = self._progress.changes.scope(state, findings.of_cluster(state, now), now)
         if self._has_room_again():
@@ -75,7 +77,8 @@ class Report:
         return bool(full) and not all(map(missing_events.QueueSpace(self._state).is_full, full))
 
     async def commands(self, *, term: int, by: str) -> list[ReportProblems]:
-        state, scope = self._state, self._scope
+        state = self._state
+        scope = self._scope
         alerts = scope.entries(NEW_ALERTS.of(state))
         acknowledged = scope.entries(ACKNOWLEDGED.of(state))
         rows: dict[str, dict[str, Reported]] = {
@@ -99,7 +102,9 @@ class Report:
 
     async def _add_missing_events(self, alerted: Mapping[str, datetime]) -> None:
         """`alerted` is a copy of `ALERTED` from before the problems were listed."""
-        state, now, scope = self._state, self._now, self._scope
+        state = self._state
+        now = self._now
+        scope = self._scope
         space = missing_events.QueueSpace(state)
         listed = {key: it for key, it in self._found.items() if not it.is_over}
         alerts = await missing_events.missing_alerts(state, listed, self._findings, space, now)
@@ -144,10 +149,12 @@ class Report:
         heard: timing.ChannelRows,
     ) -> list[str]:
         """Put the new rows into `heard`, and return the incidents that they take over."""
-        state, taken_over = self._state, []
+        state = self._state
+        taken_over = []
         is_listening = channel in state.channels and gets_changes(state, channel)
         async for key in paced(keys):
-            row, found = known.get(key), self._found.get(key)
+            row = known.get(key)
+            found = self._found.get(key)
             if found and is_listening and (incident := self._incident(channel, found)):
                 row = row or news.after_sending(news.new_row(found, self._now), self._now)
                 taken_over.append(incident)
@@ -187,7 +194,8 @@ class Report:
     def _updated(
         self, row: Reported | None, found: Finding | None, *, is_wanted: bool
     ) -> Reported | None:
-        state, now = self._state, self._now
+        state = self._state
+        now = self._now
         last = state.delivered.get(row.delivery) if row else None
         # An unconfirmed email has probably arrived, three times.
         if row and last and last.state == "dropped" and not last.unconfirmed:
@@ -207,9 +215,12 @@ class Report:
 
     async def _send(self, channel: str, batch: timing.Batch) -> dict[str, Reported]:
         """Add a message, and return its rows as they are afterward."""
-        state, now, rows = self._state, self._now, messages.in_order(batch.rows)
+        state = self._state
+        now = self._now
+        rows = messages.in_order(batch.rows)
         first = rows[0].problem
-        found, alert = self._findings.current.get(first.key), None
+        found = self._findings.current.get(first.key)
+        alert = None
         if found is not None and (alert := self._findings.alert_for(state, found, now)):
             alert = messages.with_routed_jobs(state, channel, alert)
         message = ProblemMessage(
@@ -231,7 +242,9 @@ class ProblemReporter:
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, findings: Findings) -> None:
         self._by = f"node:{name}"
-        self._replica, self._clock, self._findings = replica, clock, findings
+        self._replica = replica
+        self._clock = clock
+        self._findings = findings
         self._wakeup = asyncio.Event()
         self._term = 0
         self._failures = 0
@@ -267,8 +280,10 @@ class ProblemReporter:
     async def _report(self, term: int) -> None:
         if self._term != term:
             await self._replica.barrier()
-            self._term, self._progress = term, Progress()
-        state, began = self._replica.state, self._clock.monotonic()
+            self._term = term
+            self._progress = Progress()
+        state = self._replica.state
+        began = self._clock.monotonic()
         self._failures = len(state.failures)
         report = Report(state, self._findings, to_milliseconds(self._clock.now()), self._progress)
         commands = await report.commands(term=term, by=self._by)

@@ -57,7 +57,8 @@ class _Group:
     """
 
     def __init__(self, rows: list[Reported], queued: Container[str], named: Container[str]) -> None:
-        self.name, self._named = rows[0].group, named
+        self.name = rows[0].group
+        self._named = named
         known = [it for it in rows if awaits_end(it) and not (it.is_quiet or is_unannounced(it))]
         self.is_known = any(map(_has_reported_cause, known))
         """Whether the channel has been notified of the cause."""
@@ -173,7 +174,8 @@ class ChannelRows:
         if row is None:
             self.rows.pop(key, None)
             return
-        self.rows[key], self._timings[key] = row, _timing_of(row, is_named=is_named)
+        self.rows[key] = row
+        self._timings[key] = _timing_of(row, is_named=is_named)
         self._alike.setdefault(self._timings[key], {})[key] = row
         if is_named:
             self.named.add(key)
@@ -202,7 +204,8 @@ def due_batches(
     by_name: defaultdict[str, list[Reported]] = defaultdict(list)
     for row in rows:
         by_name[row.group].append(row)
-    urgent, others = [], []
+    urgent = []
+    others = []
     for group in (_Group(it, queued, named) for it in by_name.values()):
         if found := group.urgent(now, expects_node_alert=expects_node_alert):
             urgent.append(found)

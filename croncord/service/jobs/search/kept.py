@@ -45,7 +45,8 @@ async def matching(
     wanted: JobFilter,
 ) -> frozenset[str]:
     """Return the IDs of the selected jobs that match, as of the return."""
-    key, inputs = ("matching jobs", search), wanted.stamp(state)
+    key = ("matching jobs", search)
+    inputs = wanted.stamp(state)
     kept: _Matches = cache.find(key, inputs) or _Matches(None, {}, frozenset())
     while (stamp := (state.definitions_stamp, job_ids := select())) != kept.stamp:
         jobs = _snapshot(state, job_ids)
@@ -72,7 +73,8 @@ async def ordered(
     ticks: OpenTicks,
 ) -> Sequence[Entry]:
     """Return the jobs as of the call, in one of the orders `BY_JOB`."""
-    key, inputs = ("ordered jobs", search, sort), timetables_stamp(state)
+    key = ("ordered jobs", search, sort)
+    inputs = timetables_stamp(state)
     kept: _Order = cache.find(key, inputs) or _Order(None, {}, (), ())
     stamp = state.jobs.digest, job_ids
     jobs = kept.jobs if stamp == kept.stamp else _snapshot(state, job_ids)

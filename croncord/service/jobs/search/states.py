@@ -47,7 +47,8 @@ class JobStates:
 
     def having(self, wanted: Collection[str], job_ids: frozenset[str] | None) -> frozenset[str]:
         """Return those of the jobs that have one of these states or kinds of problem."""
-        by_last, jobs = self._state.by_last_state, self._state.jobs
+        by_last = self._state.by_last_state
+        jobs = self._state.jobs
         found = set[str]().union(*(_among(by_last.get(it, set()), job_ids) for it in wanted))
         if "waiting" in wanted:  # which includes the jobs that have never run
             found |= set(jobs if job_ids is None else job_ids).difference(*by_last.values())

@@ -44,7 +44,8 @@ class LoginPages:
     async def sign_in(self, request: web.Request) -> web.Response:
         """Start a session, then continue to the requested page or the interrupted form."""
         post = await form_of(request)
-        access, address = self._frame.services.access, auth.address_of(request)
+        access = self._frame.services.access
+        address = auth.address_of(request)
         text = {name: value for name, value in post.items() if isinstance(value, str)}
         carried = carried_in(post, post.items())
         mark = ""
@@ -96,7 +97,8 @@ class LoginPages:
     async def set_up(self, request: web.Request) -> web.Response:
         """Create the first admin and sign in."""
         post = await form_of(request)
-        secret, name = str(post.get("token", "")), str(post.get("name", "")).strip()
+        secret = str(post.get("token", ""))
+        name = str(post.get("name", "")).strip()
         password = str(post.get("password", ""))
         try:
             if password != str(post.get("password_again", password)):

@@ -44,7 +44,8 @@ class JobList:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show a page of jobs. The live filter requests the same page and extracts the list."""
-        caller, query = auth.caller(request), request.query
+        caller = auth.caller(request)
+        query = request.query
         search = job_search(query.items())
         typed = search_box(MultiDict(it for it in query.items() if it[0] != "tag"))
         sort = next((it for it in _SORTS if it == query.get("sort")), "")

@@ -42,8 +42,10 @@ class Rows(NamedTuple):
 
 
 async def rows_of(frame: Frame, request: web.Request, jobs: Sequence[JobAnswer]) -> Rows:
-    caller, kept = auth.caller(request), frame.kept(request)
-    html, killable = [], []
+    caller = auth.caller(request)
+    kept = frame.kept(request)
+    html = []
+    killable = []
     async for job in paced(jobs):
         row = await _row(frame.services, caller, job)
         subject = (job.id, row.may_run, row.may_edit)

@@ -50,7 +50,8 @@ def status_of(job: JobAnswer, *, started_at: str | None, late_since: str | None)
 
 
 def _problem(job: JobAnswer, late_since: str | None) -> Status:
-    kind, label = job.problems[0].kind, job.problems[0].label
+    kind = job.problems[0].kind
+    label = job.problems[0].label
     return Status(
         "warning", "warn", label, label, late_since if kind == "late" else None, "overdue"
     )

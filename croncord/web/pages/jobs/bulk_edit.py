@@ -56,7 +56,8 @@ class BulkEditPages:
         caller = auth.caller(request)
         caller.require_some_job("edit")
         post = await form_of(request)
-        selection, step = Selection.of(post), post.get("step")
+        selection = Selection.of(post)
+        step = post.get("step")
         typed = {
             name: str(post.get(name, "")).strip() for name in (*_FIELDS, "remove_owner", "override")
         }

@@ -78,7 +78,8 @@ class JobPage:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show the job with the tab in `?tab=`."""
-        caller, services = auth.caller(request), self._frame.services
+        caller = auth.caller(request)
+        services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
         page = job_path(job.name, job.id)
         is_canonical = request.match_info["job"] == unquote(page.removeprefix("/jobs/"))
@@ -110,7 +111,8 @@ class JobPage:
     async def _tab(
         self, request: web.Request, tab: Tab, job: JobAnswer, stored: Job
     ) -> dict[str, Any]:
-        frame, caller = self._frame, auth.caller(request)
+        frame = self._frame
+        caller = auth.caller(request)
         match tab:
             case Tab.RUNS:
                 query = RunsQuery(job=job.id, skipped="series", limit=_SHOWN, stale="allow")
@@ -127,7 +129,8 @@ class JobPage:
                 return context | {"cards": await frame.slot(request, JOB_CARDS, job)}
 
     async def _past(self, request: web.Request, job_id: str, page: str) -> Past:
-        services, caller = self._frame.services, auth.caller(request)
+        services = self._frame.services
+        caller = auth.caller(request)
         zone = self._frame.choices(request).zone
         key = ("job history", job_id, zone, visit_of(request).root)
         stamp = (page, history_stamp(services, job_id))
@@ -149,10 +152,13 @@ class JobPage:
         return past
 
     async def _trends(self, request: web.Request, job: Job) -> Markup:
-        services, zone = self._frame.services, self._frame.choices(request).zone
+        services = self._frame.services
+        zone = self._frame.choices(request).zone
         if is_refresh(request) and request.headers.get(ZONE_HEADER, "") in ("", zone):
             return Markup()
-        now, query, page = services.clock.now(), request.query, job_path(job.name, job.id)
+        now = services.clock.now()
+        query = request.query
+        page = job_path(job.name, job.id)
 
         async def inputs() -> Inputs:
             return {"at": page, "trends": await trends(services, job, query, now, zone)}
@@ -179,15 +185,18 @@ class JobPage:
         return await go_back(request, job, note)
 
     async def reclaim(self, request: web.Request) -> web.Response:
-        caller, jobs = auth.caller(request), self._frame.services.jobs
+        caller = auth.caller(request)
+        jobs = self._frame.services.jobs
         nodes = str((await form_of(request)).get("nodes", "")).split()
         wanted = JobReclaim(job=request.match_info["job"], node=tuple(nodes))
         reclaimed = await jobs.reclaim(caller, wanted)
         return await go_back(request, await jobs.get(caller, wanted.job), reclaimed.text)
 
     async def resume(self, request: web.Request) -> web.Response:
-        caller, post = auth.caller(request), await form_of(request)
-        jobs, name = self._frame.services.jobs, request.match_info["job"]
+        caller = auth.caller(request)
+        post = await form_of(request)
+        jobs = self._frame.services.jobs
+        name = request.match_info["job"]
         caller.require_some_job("run")
         job = await jobs.get(caller, name)
         needs_check = caller.may_job("run", job.tags) and post.get("confirmed") != "yes"

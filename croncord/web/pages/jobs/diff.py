@@ -45,7 +45,8 @@ class Comparison(NamedTuple):
 
 def compare(before: Mapping[str, Any], after: Mapping[str, Any]) -> Comparison:
     """Compare the fields that both definitions have. Omitted fields count as their defaults."""
-    old, new = _DEFAULTS | dict(_flat(before)), _DEFAULTS | dict(_flat(after))
+    old = _DEFAULTS | dict(_flat(before))
+    new = _DEFAULTS | dict(_flat(after))
     changes = [
         Change(name, old[name], new[name])
         for name in old

@@ -139,7 +139,9 @@ class JobEditor:
         `?from=` duplicates a job, `?after=` adds a workflow step, and `?heartbeat=true` monitors a
         job that runs elsewhere.
         """
-        caller, query, jobs = auth.caller(request), request.query, self._frame.services.jobs
+        caller = auth.caller(request)
+        query = request.query
+        jobs = self._frame.services.jobs
         caller.require_some_job("edit")
         fields = {**_NEW, "timezone": self._frame.choices(request).zone}
         fields["heartbeat"] = query.get("heartbeat") == "true"
@@ -184,7 +186,8 @@ class JobEditor:
     async def create(self, request: web.Request) -> web.Response:
         """Create the job, or show the form again with errors."""
         caller = auth.caller(request)
-        typed, post = await self._read_form(request), await form_of(request)
+        typed = await self._read_form(request)
+        post = await form_of(request)
         fields = fields_from(typed)
         # A form that the user has changed since is a new submission, and must not get the first result.
         content = ascii(fields)
@@ -227,7 +230,8 @@ class JobEditor:
 
     async def save(self, request: web.Request) -> web.Response:
         """Save the form, merged with the changes that were saved since it was opened."""
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         typed = await self._read_form(request)
         caller = _overriding(caller, typed)
         try:
@@ -255,7 +259,8 @@ class JobEditor:
 
     async def review(self, request: web.Request) -> web.Response:
         """Show what saving would change. The page carries the form input along."""
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         caller.require_some_job("edit")
         typed = await self._read_form(request)
         caller = _overriding(caller, typed)
@@ -306,7 +311,8 @@ class JobEditor:
 
     async def suggestions(self, request: web.Request) -> web.Response:
         """Render the fragment with the names that a picker offers."""
-        field, text = request.query.get("field", "after"), request.query.get("q", "")
+        field = request.query.get("field", "after")
+        text = request.query.get("q", "")
         names = await self._frame.services.jobs.suggestions(auth.caller(request), field, text)
         state = self._frame.services.replica.state
         external = external_secrets(state, names) if field == "secrets" else ()
@@ -340,7 +346,8 @@ class JobEditor:
         typed = await self._read_form(request)
         ref = request.query.get("job", "")
         fields = fields_from(typed)
-        trial, form_error = None, None
+        trial = None
+        form_error = None
         try:
             if ref:
                 job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
@@ -449,8 +456,10 @@ class JobEditor:
         verdict: Report | None = None,
         trial: RunView | None = None,
     ) -> web.Response:
-        caller, state = auth.caller(request), self._frame.services.replica.state
-        errors, job = errors_by_field(typed.problems), self._stored(request, typed)
+        caller = auth.caller(request)
+        state = self._frame.services.replica.state
+        errors = errors_by_field(typed.problems)
+        job = self._stored(request, typed)
         nodes = await self._frame.services.cluster.nodes(stale=True)
         for_controls = self._for_controls(caller, nodes)
         post = await form_of(request)
@@ -511,15 +520,18 @@ class JobEditor:
         return sorted(state.channels) if caller.may_some_job("edit") else []
 
     def _alerts(self, request: web.Request, typed: Typed) -> str:
-        services, job = self._frame.services, self._stored(request, typed)
+        services = self._frame.services
+        job = self._stored(request, typed)
         mute = MUTES.of(services.replica.state).get(job.id) if job else None
         is_muted = mute is not None and (mute.until is None or mute.until > services.clock.now())
         channels = self._channels(auth.caller(request))
         return alert_sentence(typed, self._inherited(request, typed), channels, is_muted=is_muted)
 
     async def _preview(self, request: web.Request, typed: Typed) -> dict[str, Any]:
-        caller, now = auth.caller(request), self._frame.services.clock.now()
-        timezone, dst = typed.get("timezone") or "UTC", typed.get("dst")
+        caller = auth.caller(request)
+        now = self._frame.services.clock.now()
+        timezone = typed.get("timezone") or "UTC"
+        dst = typed.get("dst")
         fields = fields_from(Typed(typed.values))
         lines = [line for line, _ in schedules(Typed(typed.values))][:SCHEDULES_MAX]
         answers: list[dict[str, Any]] = []

@@ -187,7 +187,8 @@ def apply_templates(typed: Typed) -> None:
     """Settle the script as the browser does if it runs JavaScript."""
     if typed.ticked("heartbeat"):
         return
-    script, template = typed.get("script"), NEW_SCRIPT.strip()
+    script = typed.get("script")
+    template = NEW_SCRIPT.strip()
     rest = script.removeprefix(template).lstrip()
     # A stored script stays as it is.
     if not typed.get("job_id") and script.startswith(template) and rest.startswith("#!"):
@@ -280,7 +281,8 @@ def errors_by_field(errors: Sequence[FieldError]) -> dict[str, list[str]]:
     """Group errors by field, in form order. Errors without a field are under `""`."""
     sorted_errors: dict[str, list[str]] = {name: [] for name in _ORDER}
     for error in errors:
-        name, message = error.field, error.message
+        name = error.field
+        message = error.message
         while name not in _ORDER:
             name = re.sub(r"[.\[][^.\[]*$", "", name) if re.search(r"[.\[]", name) else ""
         inner = error.field[len(name) :].strip(".[]")

@@ -33,7 +33,8 @@ class Strip(NamedTuple):
 async def strip_of(services: Services, caller: Caller, job_id: str) -> Strip:
     if not sees_job_id(services.replica.state, caller, job_id):
         return Strip(strip(()), None)
-    key, stamp = ("strip", job_id), history_stamp(services, job_id)
+    key = ("strip", job_id)
+    stamp = history_stamp(services, job_id)
     found: Strip | None = services.cache.find(key, stamp)
     if found is None:
         recent = (await services.runs.recent(caller, [job_id], STRIP_RUNS)).get(job_id, ())

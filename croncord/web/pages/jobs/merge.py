@@ -44,7 +44,8 @@ def merge_edits(
     is a conflict. The form's `keep.FIELD` resolves a conflict, but only with the version that the
     user saw: `mine:3` or `saved:3`.
     """
-    current, version = typed_from_job(saved), saved["version"]
+    current = typed_from_job(saved)
+    version = saved["version"]
     from_saved, conflicting = _changed_fields(typed, current, base)
     choices = {name: typed.get(f"keep.{name}") for name in conflicting}
     is_resolved = all(it in (f"mine:{version}", f"saved:{version}") for it in choices.values())
@@ -66,7 +67,8 @@ def _changed_fields(
     typed: Typed, saved: Typed, base: Mapping[str, Any] | None
 ) -> tuple[list[str], list[str]]:
     """Return the fields that only the saved version has changed, and those that both sides have."""
-    mine, theirs = _parsed(typed), _parsed(saved)
+    mine = _parsed(typed)
+    theirs = _parsed(saved)
     # `merge_pause` handles `paused`.
     differing = [name for name in mine if name != "paused" and mine[name] != theirs[name]]
     if not base:

@@ -56,7 +56,8 @@ def settle_boxes(
 
 
 def _settle(typed: Typed, name: str, before: Mapping[str, Any], inherited: Sequence[str]) -> None:
-    own, ticked = value_of(before, name), typed.chosen(name)
+    own = value_of(before, name)
+    ticked = typed.chosen(name)
     # What the job inherits may have changed since. A form without boxes, such as the review, has no
     # such field.
     hidden = typed.values.pop(f"inherited.{name}", None)

@@ -76,19 +76,23 @@ class QuietPages:
         ]
 
     async def show_pause(self, request: web.Request) -> web.Response:
-        job, entered = await self._job(request), {}
+        job = await self._job(request)
+        entered = {}
         if job.paused:
             entered = self._current(request, job.paused_until, job.pause_note)
         return await self._page(request, "pause", job, entered | dict(request.query))
 
     async def show_mute(self, request: web.Request) -> web.Response:
-        job, entered = await self._job(request), {}
+        job = await self._job(request)
+        entered = {}
         if job.mute:
             entered = self._current(request, job.mute.until, job.mute.note)
         return await self._page(request, "mute", job, entered | dict(request.query))
 
     async def pause(self, request: web.Request) -> web.Response:
-        caller, form, services = auth.caller(request), await form_of(request), self._frame.services
+        caller = auth.caller(request)
+        form = await form_of(request)
+        services = self._frame.services
         try:
             job = await services.jobs.pause(caller, request.match_info["job"], read_quiet(form))
         except (Invalid, Conflict) as error:
@@ -98,7 +102,9 @@ class QuietPages:
         return see_other(_back(form, job), note)
 
     async def mute(self, request: web.Request) -> web.Response:
-        caller, form, services = auth.caller(request), await form_of(request), self._frame.services
+        caller = auth.caller(request)
+        form = await form_of(request)
+        services = self._frame.services
         try:
             job = await services.jobs.mute(caller, request.match_info["job"], read_quiet(form))
         except (Invalid, Conflict) as error:

@@ -24,7 +24,8 @@ class VersionPage:
 
     async def show(self, request: web.Request) -> web.Response:
         """Show what restoring the version would change, or its changes from version `?from=`."""
-        caller, ref = auth.caller(request), request.match_info["job"]
+        caller = auth.caller(request)
+        ref = request.match_info["job"]
         number = int(request.match_info["version"])
         job = await self._frame.services.jobs.get(caller, ref)
         kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
@@ -49,7 +50,8 @@ class VersionPage:
         post = await form_of(request)
         seen = str(post.get("if_match", ""))
         caller = auth.caller(request).overriding(str(post.get("override", "")))
-        jobs, ref = self._frame.services.jobs, request.match_info["job"]
+        jobs = self._frame.services.jobs
+        ref = request.match_info["job"]
         caller.require_some_job("edit")
         before = await jobs.get(caller, ref)
         job = await jobs.restore(

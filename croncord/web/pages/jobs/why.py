@@ -26,10 +26,12 @@ class WhyPage:
 
     async def show(self, request: web.Request) -> web.Response:
         """Explain the scheduled time nearest to `at`, which is in `zone` or the job's time zone."""
-        caller, at = auth.caller(request), request.query.get("at", "").strip()
+        caller = auth.caller(request)
+        at = request.query.get("at", "").strip()
         services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
-        problem, explanation = "", None
+        problem = ""
+        explanation = None
         try:
             wanted = for_job(at, request.query.get("zone") or job.timezone, job.timezone)
             explanation = await services.get(WhyService).explain(

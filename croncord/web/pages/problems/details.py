@@ -91,7 +91,8 @@ def _notification(
     if not found:
         return ""
     worst = min(found, key=lambda it: (False, None, True).index(it.is_notified))
-    same, checked = found.count(worst), len(newest)
+    same = found.count(worst)
+    checked = len(newest)
     if same == len(failures):
         return worst.text
     if checked == len(failures):

@@ -41,7 +41,9 @@ async def header_count(
 
 
 async def list_page(frame: Frame, request: web.Request) -> web.Response:
-    caller, services, given = auth.caller(request), frame.services, request.query
+    caller = auth.caller(request)
+    services = frame.services
+    given = request.query
     caller.require("viewer")
     state = await services.state_client.read()
     filters = Filters(values_of(given.getall("tag", ())), given.get("job", ""))

@@ -107,8 +107,11 @@ class RowViews:
     """Serves one request."""
 
     def __init__(self, services: Services, caller: Caller, filters: Filters) -> None:
-        self._services, self._caller, self._filters = services, caller, filters
-        self._state, self._now = services.replica.state, services.clock.now()
+        self._services = services
+        self._caller = caller
+        self._filters = filters
+        self._state = services.replica.state
+        self._now = services.clock.now()
 
     async def listing(self, shown: Sequence[ProblemRow], rows: Rows | None) -> ProblemList:
         """Return these rows, and below them the acknowledged ones of `rows`."""
@@ -123,7 +126,8 @@ class RowViews:
 
     async def view(self, row: ProblemRow, by: Literal["row", "group"] = "row") -> RowView:
         """`by` is the parameter that selects it."""
-        is_acknowledged, names = row.is_acknowledged, row.job_names
+        is_acknowledged = row.is_acknowledged
+        names = row.job_names
         mine = row.share(self._changeable_jobs)
         fields = {**self._filters.fields, by: row.id, "acknowledged": "true" * is_acknowledged}
         details_path = address("/problems" if by == "row" else "/failures", fields)
@@ -202,7 +206,8 @@ class RowViews:
 
     async def _active_reruns(self, mine: Share) -> dict[str, str]:
         """Return the IDs of the queued and running reruns, by those of the failed runs."""
-        active, index = {}, self._services.failures.index
+        active = {}
+        index = self._services.failures.index
         async for job_id in paced(sorted(mine.job_ids.intersection(self._state.jobs_with_runs()))):
             async for it in paced(await index.of_job(self._caller, job_id)):
                 if it.run.id in mine.by_run and (run_id := it.active_rerun(self._state)):
@@ -232,7 +237,8 @@ class RowViews:
 def _failure_headline(
     row: ProblemRow, names: Sequence[str], first: FailureView, path: str
 ) -> Headline:
-    style, title = look(first.state), wording.failure_title(row.failures, names)
+    style = look(first.state)
+    title = wording.failure_title(row.failures, names)
     line = first.message or wording.failure_line(first)
     if first.node and len(row.failures) == 1:
         line = f"{first.node}: {line}"

@@ -47,7 +47,8 @@ def failure_title(failures: Sequence[CurrentFailure], names: Sequence[str]) -> s
     entries = [it.entry for it in failures]
     if any(it.silence for it in entries):
         return f"{names[0]} has no result"
-    summary, state = describe_failures(entries), worst_failure(entries).run.state
+    summary = describe_failures(entries)
+    state = worst_failure(entries).run.state
     if state in _VERBS:
         summary = summary.replace(state, _VERBS[state][0], 1)
     return f"{names[0]} {summary}"

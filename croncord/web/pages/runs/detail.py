@@ -145,7 +145,8 @@ class RunPage:
         return see_other(f"/runs/{run.id}", "Run approved.")
 
     async def reject(self, request: web.Request) -> web.Response:
-        approvals, form = self._frame.services.get(ApprovalService), await form_of(request)
+        approvals = self._frame.services.get(ApprovalService)
+        form = await form_of(request)
         body = RefuseBody(note=str(form.get("note", "")).strip())
         rejection = RunRejection(run=request.match_info["run"], body=body)
         run = await approvals.reject(auth.caller(request), rejection)
@@ -162,7 +163,8 @@ class RunPage:
 
     async def rerun(self, request: web.Request) -> web.Response:
         """Rerun the job, or open the run form if the old parameters are no longer valid."""
-        caller, runs = auth.caller(request), self._frame.services.runs
+        caller = auth.caller(request)
+        runs = self._frame.services.runs
         try:
             with once_per_submission(request, await form_of(request)) as repeated:
                 run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])

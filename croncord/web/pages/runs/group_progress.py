@@ -36,7 +36,8 @@ def group_progress(services: Services, run_id: str, start: str = "") -> GroupPro
 
     Checks no permission. Raises NotFound.
     """
-    state, run_history = services.replica.state, services.run_history
+    state = services.replica.state
+    run_history = services.run_history
     run = run_record(state, run_history, run_id)
     if not run.group:
         return None

@@ -42,8 +42,10 @@ class RunList:
         filters: dict[str, Any] = {name: request.query.get(name, "") for name in ("job", "skipped")}
         filters |= {name: values_of(request.query.getall(name, ())) for name in RUN_FILTERS}
         page = RunPage(items=[], next_cursor=None, skipped=[])
-        problem, zone = "", self._frame.choices(request).zone
-        services, period = self._frame.services, TimeRange()
+        problem = ""
+        zone = self._frame.choices(request).zone
+        services = self._frame.services
+        period = TimeRange()
         try:
             period = time_range(request.query, zone, services.clock.now())
             query = RunsQuery(

@@ -153,7 +153,8 @@ class OutputLines:
         elif name != "system":
             self._preview = b""
         emitted = self._emitted[name] - self._next.fed[name]
-        self._chunk, self._used = chunk, max(0, min(emitted, len(chunk.data)))
+        self._chunk = chunk
+        self._used = max(0, min(emitted, len(chunk.data)))
         if name in self._cut_streams:
             self._cut_streams.remove(name)
             self._used = max(self._used, first_character(chunk.data))
@@ -171,7 +172,8 @@ class OutputLines:
             line = self._end_at_gap(chunk) or self._line(chunk)
             if line is None:
                 fed = self._next.fed | {chunk.stream: self._position(chunk)}
-                self._chunk, self._next = None, _ChunkStart(chunk.next_offset, fed)
+                self._chunk = None
+                self._next = _ChunkStart(chunk.next_offset, fed)
                 break
             lines.append(line)
         return lines
@@ -209,7 +211,8 @@ class OutputLines:
 
     def _line(self, chunk: LogChunk) -> Line | None:
         """Return the next line of the chunk, or None if no more lines end in it."""
-        name, data = chunk.stream, chunk.data
+        name = chunk.stream
+        data = chunk.data
         line = self._rest.pop(name, b"")
         while True:
             start = self._used
@@ -293,7 +296,8 @@ def html_of(lines: Iterable[Line], find: str, row: int = 0) -> str:
 
 
 def _wrapped(line: Line, *, is_hit: bool) -> str:
-    html, number = line_html(line.data), line.number
+    html = line_html(line.data)
+    number = line.number
     if number and not line.shows_number:
         html = f"<a></a>{html}"  # only the indentation
     elif number:

@@ -90,7 +90,8 @@ async def error_row(output: Output) -> int:
     """Return the last row with the attempt's error, or else the last row; 0 for none."""
     run = output.run
     error = next((it for it in run.attempts if it.number == output.key.attempt), run).error
-    reader, found = OutputLines(), 0
+    reader = OutputLines()
+    found = 0
     async for line in _rows_to_examine(output, reader, lambda it: may_have_source(it, error)):
         if is_source_of(line.text, error):
             found = line.row
@@ -107,7 +108,9 @@ async def row_at(output: Output, offset: int, stream: str) -> int:
     target: list[tuple[str, int]] = []
 
     async def counted() -> AsyncGenerator[LogChunk, None]:
-        text, passed, fed = LogText(), 0, Counter[str]()
+        text = LogText()
+        passed = 0
+        fed = Counter[str]()
         async with aclosing(output.chunks(system=True)) as chunks:
             async for chunk in chunks:
                 data = chunk.data.lstrip(b"\n") if chunk.is_gap else chunk.data

@@ -39,7 +39,8 @@ class OutputStream:
 
     async def tail(self, request: web.Request) -> web.Response:
         """Send the lines for a job's status card. The page itself must not wait for another node."""
-        caller, run_id = auth.caller(request), request.match_info["run"]
+        caller = auth.caller(request)
+        run_id = request.match_info["run"]
         output = await Output.find(self._frame.services, caller, run_id, stale=True)
         return web.Response(text=await read_last_lines(output, _TAIL_LINES) or "No logs yet.")
 

@@ -120,7 +120,8 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
 
     With `is_brief`, read only the last few lines, for a page that already has the others.
     """
-    find, marked = None, 0
+    find = None
+    marked = 0
     if is_brief:
         reading = await _read_end(output, _BRIEF_LINES, is_counted=False)
     else:

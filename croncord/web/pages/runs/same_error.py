@@ -18,7 +18,8 @@ class SameError(NamedTuple):
 async def same_error(services: Services, caller: Caller, run: Run) -> SameError | None:
     if run.state not in BROKEN_STATES or run.trigger == "trial":
         return None
-    cause, index = cause_of(run).id, services.failures.index
+    cause = cause_of(run).id
+    index = services.failures.index
     await index.refresh()
     unacknowledged = await index.jobs_with_cause(caller, cause, acknowledged=False)
     others = unacknowledged | await index.jobs_with_cause(caller, cause, acknowledged=True)

@@ -50,12 +50,16 @@ class StartFormPage:
 
         The earlier run is `?run=`, or `?continue=` to rerun its workflow from that step.
         """
-        caller, query = auth.caller(request), request.query
+        caller = auth.caller(request)
+        query = request.query
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
         caller.require_job("run", job.tags)
         require_startable(find_job(self._frame.services.replica.state, caller, job.id).spec)
-        given, part = dict(query), query.get("continue", "")
-        no_dependents, day, node = False, "", ""
+        given = dict(query)
+        part = query.get("continue", "")
+        no_dependents = False
+        day = ""
+        node = ""
         if earlier := part or query.get("run", ""):
             run = await self._frame.services.runs.get(caller, earlier)
             given, no_dependents = run.environment | given, not run.fire_dependents
@@ -89,14 +93,19 @@ class StartFormPage:
 
     async def run(self, request: web.Request) -> web.Response:
         """Start the job, now or at the given time, and redirect to the run."""
-        caller, post = auth.caller(request), await form_of(request)
+        caller = auth.caller(request)
+        post = await form_of(request)
         # The ID identifies the job even if another job takes its name while the form is open.
-        jobs, ref = self._frame.services.jobs, str(post.get("job_id") or request.match_info["job"])
+        jobs = self._frame.services.jobs
+        ref = str(post.get("job_id") or request.match_info["job"])
         values = _given(post, _VARIABLE)
         typed = _given(post, _PARAMETER) | _given(post, SECRET)
-        node, part = str(post.get("node", "")), str(post.get("continue", ""))
-        when, day = str(post.get("at", "")), str(post.get("business_date", ""))
-        like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
+        node = str(post.get("node", ""))
+        part = str(post.get("continue", ""))
+        when = str(post.get("at", ""))
+        day = str(post.get("business_date", ""))
+        like = str(post.get("run", ""))
+        files = files_of(post, _PARAMETER)
         no_dependents = bool(post.get("no_dependents"))
         job = await jobs.get(caller, ref)
         zone = str(post.get("zone") or job.timezone)
@@ -182,14 +191,16 @@ class StartFormPage:
         errors: dict[str, list[str]] = {}
         for field_error in invalid_fields(error):
             errors.setdefault(field_error.field, []).append(field_error.message)
-        services, kept = self._frame.services, {}
+        services = self._frame.services
+        kept = {}
         kept_secrets: list[str] = []
         if part or like:
             earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
             kept = earlier.given
             kept_secrets = earlier.secrets if earlier.job_id == job.id else []
         state = services.replica.state
-        is_submitted, post = request.method == "POST", await form_of(request)
+        is_submitted = request.method == "POST"
+        post = await form_of(request)
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
         titles = {f"{_PARAMETER}{it.name}": it.title or it.name for it in job.parameters}
@@ -309,7 +320,8 @@ def link_errors(job: JobAnswer, query: Mapping[str, str]) -> Iterator[FieldError
 
 def read_values(job: JobAnswer, given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
     """Return the valid values as the script gets them, and the error of each invalid one."""
-    values, errors = {}, {}
+    values = {}
+    errors = {}
     for parameter in msgspec.convert(job.parameters, list[Parameter], from_attributes=True):
         if parameter.kind not in _NOT_IN_LINKS and (text := given.get(parameter.name)):
             try:

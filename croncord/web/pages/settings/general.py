@@ -96,7 +96,8 @@ class SettingsPages:
 
     async def change_password(self, request: web.Request) -> web.Response:
         """Change the caller's password. This browser stays signed in."""
-        post, caller = await form_of(request), auth.caller(request)
+        post = await form_of(request)
+        caller = auth.caller(request)
         try:
             fields = _password_change(post)
             name = caller.name.removeprefix("user:")

@@ -24,7 +24,8 @@ _STAMP: Final = "from anacron's stamp, written at the end of the run"
 def anacron_entries(machine: Machine) -> Iterator[Found]:
     """Yield each job with its stamp. Raises OSError."""
     text = os.fsdecode(files.read(machine.path(ANACRONTAB)).data)
-    is_installed, number = machine.path(ANACRON).exists(), 1
+    is_installed = machine.path(ANACRON).exists()
+    number = 1
     for line in re.split(r"(?<!\\)\n", text):
         if job := _JOB.match(line.replace("\\\n", "")):
             period, name, command = job.groups()

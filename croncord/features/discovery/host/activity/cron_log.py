@@ -38,7 +38,8 @@ class CronLog:
     """Any user can write to syslog. Its files therefore count only for times before the journal."""
 
     def __init__(self, machine: Machine, *, logs_as_user: bool) -> None:
-        self._machine, self._logs_as_user = machine, logs_as_user
+        self._machine = machine
+        self._logs_as_user = logs_as_user
         self._journal: Journal | None = None
         self._journal_since: datetime | None = None
         self._files_since: datetime | None = None

@@ -70,11 +70,13 @@ def why_idle(machine: Machine, command: str, path: str = "", *, is_bash: bool = 
 
 class _Line:
     def __init__(self, machine: Machine, folders: Sequence[str]) -> None:
-        self._machine, self._folders = machine, folders
+        self._machine = machine
+        self._folders = folders
         self.cause = ""
 
     def results(self, pipelines: Sequence[Pipeline]) -> Results:
-        results, operator = _TRUE, ";"
+        results = _TRUE
+        operator = ";"
         for it in pipelines:
             if operator == "&":
                 raise _Works
@@ -106,7 +108,8 @@ class _Line:
             return results if block.program == "{" else _EITHER  # `exit` only ends a subshell
         if block.program != "if":
             raise _Works
-        results, parts = Results(), block.parts
+        results = Results()
+        parts = block.parts
         while len(parts) > 1:
             condition = self.results(parts[0])
             if True in condition:

@@ -100,7 +100,9 @@ def _service_file(service: str) -> str:
 
 
 def _settings(name: str, crontab: Crontab, today: date) -> PamSettings:
-    cron, files, user = crontab.cron, _Files(), find_user(name)
+    cron = crontab.cron
+    files = _Files()
+    user = find_user(name)
     service = next(filter(_service_file, cron.pam_services), None)
     if service is None:
         missing = f"/etc/pam.d/{cron.pam_services[0]}"
@@ -160,7 +162,8 @@ def _importable(
     variables: dict[str, str], notes: list[str]
 ) -> tuple[dict[str, str], tuple[str, ...]]:
     """Return the variables that a job may store, and the names of credentials."""
-    environment, credentials = {}, []
+    environment = {}
+    credentials = []
     for name, value in variables.items():
         if not _STORABLE_NAME.fullmatch(name):
             # A malformed line of pam_env.conf can have a value in its first word.

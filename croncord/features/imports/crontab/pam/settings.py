@@ -121,7 +121,8 @@ def with_pam(spec: JobSpec, entry: Entry, pam: PamSettings, job: JobSpec | None 
 
 def with_limits(spec: JobSpec, wanted: JobSpec, job: JobSpec) -> tuple[JobSpec, list[str]]:
     """Return `spec` with the wanted limits, and the names of those that stay as edited in `job`."""
-    previous, kept = job.origin.imported, []
+    previous = job.origin.imported
+    kept = []
     if job.nice == (_number(previous, _NICE) or 0):
         spec = replace(spec, nice=wanted.nice)
     elif wanted.nice not in {0, job.nice}:
@@ -135,7 +136,8 @@ def with_limits(spec: JobSpec, wanted: JobSpec, job: JobSpec) -> tuple[JobSpec, 
 
 def adds_only_records(spec: JobSpec, job: JobSpec) -> bool:
     """Whether `spec` differs from `job` only by recording PAM's variables and limits."""
-    old, new = job.origin.imported, spec.origin.imported
+    old = job.origin.imported
+    new = spec.origin.imported
     changed = {key for key in {*old, *new} if old.get(key) != new.get(key)}
     records = {key for key in changed if key.startswith("pam.") and key != _PAUSED}
     same = replace(spec, script=job.script, origin=replace(spec.origin, imported=old)) == job

@@ -58,7 +58,8 @@ def _conditions(typed: Typed, events: Sequence[str]) -> str:
 
 def _outcomes(typed: Typed, events: Sequence[str]) -> Iterator[str]:
     streak = typed.get("notify.after_failures")
-    limit, deadline = typed.get("notify.too_long_seconds"), typed.get("must_end_by")
+    limit = typed.get("notify.too_long_seconds")
+    deadline = typed.get("must_end_by")
     is_started_here = not typed.ticked("heartbeat")
     fails = "fails" if streak in ("", "1") else f"fails {streak} times in a row"
     for event, applies, words in (

@@ -40,7 +40,8 @@ def options(typed: Typed, nodes: Sequence[str]) -> list[tuple[str, str]]:
 
 def apply_choice(typed: Typed) -> None:
     """Set the fields from a changed choice, as the browser does if it runs JavaScript."""
-    chosen, shown = typed.values.pop("run_on", ""), typed.values.pop("shown.run_on", "")
+    chosen = typed.values.pop("run_on", "")
+    shown = typed.values.pop("shown.run_on", "")
     if chosen in ("", shown, choice_of(typed)):
         return
     if chosen == SELECTED:

@@ -55,7 +55,8 @@ async def settings(
 async def _versions(
     services: Services, caller: Caller, job: JobAnswer, kept: KeptTemplates
 ) -> Markup:
-    state, page = services.replica.state, job_path(job.name, job.id)
+    state = services.replica.state
+    page = job_path(job.name, job.id)
 
     async def inputs() -> Inputs:
         found = await services.jobs.versions(caller, JobRef(job=job.id))

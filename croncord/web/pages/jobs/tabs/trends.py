@@ -62,8 +62,10 @@ async def trends(
     zone: str,
 ) -> dict[str, Any] | None:
     """Return the data of `job_trends.html`; None for a job that has no history to compare."""
-    state, history = services.replica.state, services.run_history
-    span, metric = _RANGES.get(query.get("days", "")), query.get("metric", "")
+    state = services.replica.state
+    history = services.run_history
+    span = _RANGES.get(query.get("days", ""))
+    metric = query.get("metric", "")
     if span:
         edges = _edges(span, now, zone)
         trend = await trend_between(history, job, edges, metric)
@@ -139,7 +141,8 @@ def _column(job: Job, bucket: Bucket, x: float, span: Range | None, zone: str) -
 
 
 def _width_before(at: datetime | None, buckets: Sequence[Bucket]) -> float:
-    first, last = buckets[0].since, buckets[-1].until
+    first = buckets[0].since
+    last = buckets[-1].until
     return round(bar_chart.WIDTH * ((at - first) / (last - first)), 1) if at else 0
 
 
@@ -181,9 +184,11 @@ def _chart(buckets: Sequence[Bucket], name: str) -> Chart | None:
             bar and bar._replace(maximum=max(bar.maximum, it.longest_seconds))
             for bar, it in zip(bars, buckets, strict=True)
         ]
-        words, plot = duration, bar_chart.plot(bars, _short_duration, [*_TIME_UNITS])
+        words = duration
+        plot = bar_chart.plot(bars, _short_duration, [*_TIME_UNITS])
     else:
-        words, plot = _number, bar_chart.plot(bars, _short_number)
+        words = _number
+        plot = bar_chart.plot(bars, _short_number)
     values = [_value(bar, words) for bar, it in zip(bars, buckets, strict=True) if it.runs]
     return Chart(name, _summary(bars, words), plot, values)
 
@@ -202,7 +207,8 @@ def _summary(bars: Sequence[Bar | None], words: Callable[[float], str]) -> str:
     if len(medians) < _BARS_TO_COMPARE:
         return ""
     quarter = math.ceil(len(medians) / 4)
-    before, after = median(medians[:quarter]), median(medians[-quarter:])
+    before = median(medians[:quarter])
+    after = median(medians[-quarter:])
     if words(before) == words(after):
         return f"Median {words(after)}, unchanged"
     change = f" ({after / before - 1:+z,.0%})" if 0 <= after < 100 * before else ""
