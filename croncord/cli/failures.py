@@ -10,7 +10,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
-from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_alias, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.reasons import reason_words
@@ -59,8 +59,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "needs attention",
         "undo the acknowledgment of the failures of a group or a job",
     )
-    add_old_name(verbs, "ack", of="acknowledge")
-    add_old_name(verbs, "unack", of="unacknowledge")
+    add_alias(verbs, "ack", of="acknowledge")
+    add_alias(verbs, "unack", of="unacknowledge")
     for verb in (show, rerun, acknowledge, undo):
         verb.add_argument("group", nargs="?", metavar="GROUP", help="group ID from `failure list`")
     for verb in (groups, show, rerun, acknowledge, undo):

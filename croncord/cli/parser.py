@@ -208,7 +208,7 @@ class SingleValue(argparse.Action):
         setattr(namespace, self.dest, values)
 
 
-def add_old_name(commands: Nouns[Any], old: str, *, of: str) -> None:
+def add_alias(commands: Nouns[Any], old: str, *, of: str) -> None:
     """Accept another name for a command, such as its old one. Help does not list it."""
     commands.choices[old] = commands.choices[of]
 

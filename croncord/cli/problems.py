@@ -19,7 +19,7 @@ from croncord.cli.failures import (
     undo_advice,
 )
 from croncord.cli.output import echo, note, paint
-from croncord.cli.parser import Nouns, SingleValue, add_noun, add_old_name, add_verb
+from croncord.cli.parser import Nouns, SingleValue, add_alias, add_noun, add_verb
 from croncord.cli.quiet import add_quiet_options
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
@@ -67,8 +67,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     about = "rerun a job's open failures, acknowledged or not"
     example = "croncord problem rerun backup"
     _add_target(add_verb(verbs, "rerun", connected(_rerun), about, example=example))
-    add_old_name(verbs, "ack", of="acknowledge")
-    add_old_name(verbs, "unack", of="unacknowledge")
+    add_alias(verbs, "ack", of="acknowledge")
+    add_alias(verbs, "unack", of="unacknowledge")
 
 
 def _add_target(verb: argparse.ArgumentParser) -> None:

@@ -28,7 +28,7 @@ from croncord.cli.output import (
     print_table,
     state_colour,
 )
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_old_name, add_verb, at_least_one
+from croncord.cli.parser import Nouns, Verbs, add_alias, add_noun, add_verb, at_least_one
 from croncord.client.http import Transport
 from croncord.domain.health import named
 from croncord.domain.jobs.field_table import unusual
@@ -103,8 +103,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     show.add_argument("job", metavar="NAME", help="job name")
     show.add_argument("--script", action="store_true", help="print only the script")
-    add_old_name(verbs, "get", of="show")
-    add_old_name(verbs, "ls", of="list")
+    add_alias(verbs, "get", of="show")
+    add_alias(verbs, "ls", of="list")
     return verbs
 
 

@@ -25,7 +25,7 @@ from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.jobs.printing import has_other_timing, print_saved
 from croncord.cli.node_url import require_node_url
 from croncord.cli.output import ask, can_ask, echo, note
-from croncord.cli.parser import Verbs, add_old_name, add_verb
+from croncord.cli.parser import Verbs, add_alias, add_verb
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_fields, write_sparse
@@ -96,7 +96,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     create.usage = "%(prog)s NAME (--command COMMAND | --script FILE | --image IMAGE | --heartbeat) [OPTION...]"
     create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
-    add_old_name(verbs, "add", of="create")
+    add_alias(verbs, "add", of="create")
     edit = add_verb(
         verbs,
         "edit",
@@ -121,7 +121,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     add_override_option(edit)
     add_field_options(edit, new=False)
     add_list_options(edit)
-    add_old_name(verbs, "update", of="edit")
+    add_alias(verbs, "update", of="edit")
 
 
 async def create_job(client: Transport, args: argparse.Namespace) -> None:

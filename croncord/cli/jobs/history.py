@@ -4,7 +4,7 @@ import argparse
 from typing import Any
 
 from croncord.cli.calling import connected
-from croncord.cli.parser import Verbs, add_old_name, add_verb
+from croncord.cli.parser import Verbs, add_alias, add_verb
 from croncord.cli.runs.commands import add_run_filters, add_verb_kill, find_runs, print_runs
 from croncord.cli.runs.logs import add_verb_log
 from croncord.client.http import Transport
@@ -22,7 +22,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     add_run_filters(history)
     add_verb_log(verbs, "job", "backup")
     add_verb_kill(verbs, "job", "backup")
-    add_old_name(verbs, "runs", of="history")
+    add_alias(verbs, "runs", of="history")
 
 
 async def show_history(client: Transport, args: argparse.Namespace) -> None:

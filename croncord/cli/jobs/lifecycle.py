@@ -13,7 +13,7 @@ from croncord.cli.jobs.checks import warnings_of
 from croncord.cli.jobs.printing import print_saved
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note
-from croncord.cli.parser import Verbs, add_old_name, add_verb
+from croncord.cli.parser import Verbs, add_alias, add_verb
 from croncord.cli.quiet import add_quiet_options, quiet_body
 from croncord.client.http import Transport
 from croncord.errors import Conflict, CronCordError
@@ -36,7 +36,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         add_bulk_options(verb)
         if ending:
             add_quiet_options(verb, ending, "the job's time zone")
-    add_old_name(verbs, "snooze", of="mute")
+    add_alias(verbs, "snooze", of="mute")
     about = "take an autonomous job back from nodes that are down; stop those hosts first"
     verb = add_verb(
         verbs, "reclaim", connected(reclaim), about, example="croncord job reclaim backup"

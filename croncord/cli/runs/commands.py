@@ -22,8 +22,8 @@ from croncord.cli.parser import (
     Nouns,
     SingleValue,
     Verbs,
+    add_alias,
     add_noun,
-    add_old_name,
     add_verb,
     at_least_one,
     duration,
@@ -124,7 +124,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "--state", required=True, choices=("succeeded", "failed"), help="the actual result"
     )
     close.add_argument("--note", metavar="TEXT", help="explanation, saved in the run record")
-    add_old_name(verbs, "ls", of="list")
+    add_alias(verbs, "ls", of="list")
     add_verbs_approval(verbs)
     add_verb_log(verbs, "run", _EXAMPLE_ID)
     return verbs

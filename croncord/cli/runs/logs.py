@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import note, print_bytes
-from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whole_number
+from croncord.cli.parser import SingleValue, Verbs, add_alias, add_verb, whole_number
 from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.reference import add_run_argument, find_run
 from croncord.client.http import Transport
@@ -43,7 +43,7 @@ def add_verb_log(verbs: Verbs[Any], noun: str, example: str) -> None:
         choices=("stdout", "stderr"),
         help="only this stream; default: both",
     )
-    add_old_name(verbs, "log", of="logs")
+    add_alias(verbs, "log", of="logs")
 
 
 async def show_log(client: Transport, args: argparse.Namespace) -> None:

@@ -23,7 +23,7 @@ from croncord.cli.jobs.checks import check_changes, note_warnings
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.selection import listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, note
-from croncord.cli.parser import Verbs, add_old_name, add_verb
+from croncord.cli.parser import Verbs, add_alias, add_verb
 from croncord.client.http import Transport
 from croncord.errors import CronCordError, OutcomeUnknown, Unsupported
 from croncord.features.deleted_jobs import operations as ops
@@ -43,7 +43,7 @@ def add_delete_verb(verbs: Verbs[Any]) -> None:
         "delete jobs; their run history is retained, and `job restore` undoes it",
         example="croncord job delete backup --kill\ncroncord job delete --with-tag old --dry-run",
     )
-    add_old_name(verbs, "rm", of="delete")
+    add_alias(verbs, "rm", of="delete")
     add_bulk_options(delete)
     add_override_option(delete)
     delete.add_argument("--kill", action="store_true", help="also kill the jobs' active runs")

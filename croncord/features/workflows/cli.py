@@ -6,7 +6,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import print_reply
 from croncord.cli.output import echo, note
-from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
+from croncord.cli.parser import Verbs, add_alias, add_verb, pair
 from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import describe_result, print_steps, report_workflow
@@ -36,7 +36,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     )
     add_run_argument(flow)
     add_wait_option(flow)
-    add_old_name(verbs, "flow", of="workflow")
+    add_alias(verbs, "flow", of="workflow")
     continue_parser = add_verb(
         verbs,
         "continue",
