@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Secret
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
@@ -99,7 +98,6 @@ class Cluster:
 
     def __init__(self, *nodes: str, now: datetime = NOON, leader: str = "n1") -> None:
         self.state = ClusterState()
-        self.state.level = LEVEL
         self.now = now
         self.term = 1
         self.leader = leader

@@ -73,7 +73,7 @@ class CronHost:
 
     async def answer(self, data, is_change):
         request = msgspec.msgpack.decode(data, type=Scan | Move)
-        machine = Machine("n1", self.mode, self.root, self.now, level=request.level)
+        machine = Machine("n1", self.mode, self.root, self.now)
         lost = self.lose() if is_change else None
         if not self.is_reachable or lost == "order":
             raise Unreachable("n1 disconnected")

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 
 from croncord.clock import SystemClock
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import run_id
@@ -22,7 +23,6 @@ from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose
 from croncord.service.cluster.worker_sessions import WorkerSessions
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.commands import encode_command
 from croncord.state.jobs import PutJob
@@ -59,7 +59,7 @@ def vitals(running, _index):
 class Site:
     """A cluster of one member, and a worker."""
 
-    def __init__(self, directory, level=2):
+    def __init__(self, directory, level=LEVEL):
         self.level = level
         self.key, self.secret = None, SECRET
         """What the worker has on its disk."""
@@ -83,7 +83,7 @@ class Site:
         self.logs = await LogStore.start(self.directory / "logs", node="n1")
         self.desk = self.new_desk("n1")
         self.server = await self.serve()
-        await self.propose(RaiseLevel, term=1, level=self.level)
+        self.replica.state.level = self.level
         await self.put_node("n1", "voter", self.server.url)
         await self.put_node(ME, "worker", "", disk=DISK)
         spec = JobSpec(name="job", script="true", overlap="allow")

@@ -44,7 +44,6 @@ from croncord.service import Caller, Services
 from croncord.service.auth.passwords import Cost, hash_password
 from croncord.state.auth.tokens import PutToken
 from croncord.state.auth.users import PutUser
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
 from croncord.state.runs.claims import Claim, ClaimRuns
@@ -154,21 +153,18 @@ class Backend:
         replica.subscribe(AuditWriter(audit, "n1", prints=False))
         now = clock.now()
         await backend.do(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))
-        for known, level in ((1, 2), (LEVEL, LEVEL)):  # nodes tell theirs from level 2 on
-            for name in nodes:
-                node = Node(
-                    name=name,
-                    http=f"http://{name}.example:8470",
-                    raft=f"{name}.example:8471",
-                    labels={"disk": name},
-                    version="0.2.0",
-                    level=known,
-                    joined_at=now,
-                    changed_at=now,
-                )
-                await backend.do(PutNode(at=now, node=node))
-            term = replica.state.term
-            await backend.do(RaiseLevel(at=now, by="node:n1", term=term, level=level))
+        for name in nodes:
+            node = Node(
+                name=name,
+                http=f"http://{name}.example:8470",
+                raft=f"{name}.example:8471",
+                labels={"disk": name},
+                version="0.8.0",
+                level=LEVEL,
+                joined_at=now,
+                changed_at=now,
+            )
+            await backend.do(PutNode(at=now, node=node))
         return backend
 
     async def put_calendar(self, name, fields):

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.runs.lifecycle import RunState
@@ -160,7 +159,6 @@ class NotifierHarness:
 async def open_harness():
     replica = SoloReplica("n1")
     await replica.start()
-    replica.state.level = LEVEL
     harness = NotifierHarness(replica)
     await harness.do(PutNode(at=NOON, node=node("n1")))
     await harness.channel("ops")

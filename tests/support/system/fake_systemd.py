@@ -7,7 +7,6 @@ import os
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from croncord.domain.feature_level import LEVEL
 from croncord.features.discovery.host import systemd
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move, scan
@@ -51,7 +50,6 @@ class FakeSystemd:
         self.failing: set[str] = set()
         self.calls: list[tuple[str, ...]] = []
         self.mode = "adopt"
-        self.level = LEVEL
         monkeypatch.setattr(systemd, "systemctl", self.systemctl)
         monkeypatch.setattr(systemd, "is_booted", lambda _: True)
 
@@ -155,7 +153,7 @@ class FakeSystemd:
 
     @property
     def machine(self):
-        return Machine("n1", self.mode, self.root, lambda: self.now, level=self.level)
+        return Machine("n1", self.mode, self.root, lambda: self.now)
 
     def scan(self):
         return scan(self.machine, Scan(drafts="all"))

@@ -76,7 +76,7 @@ FORMS = {
     "POST /nodes/{name}/accept": "/nodes | worker w1 | go /nodes | press Accept labels: w1 | press Accept | see Accepted the labels of w1",
     "POST /join-tokens/{id}/revoke": "/nodes | press Revoke: * | press Revoke | see Join token revoked",
     "POST /cluster/pause": "/cluster | menu | press Pause* | press Pause* | see Paused the cluster until",
-    "POST /cluster/hold-level": "/cluster | level 1 | go /cluster | press Hold feature level | see Feature level held.",
+    "POST /cluster/hold-level": "/cluster | level 7 | go /cluster | press Hold feature level | see Feature level held.",
     "POST /cluster/release-level": f"/cluster | press Finish upgrade | see Hold released. | level {LEVEL}",
     "POST /cluster/resume": "/cluster | press Resume | see Cluster resumed",
     "POST /cluster/join-token": "/cluster | press Add node | tick Member | fill Labels: zone=eu | press Show join command | see CRONCORD_JOIN_TOKEN",

@@ -284,7 +284,7 @@ STATES = {
         "/cluster",
         "/cluster | menu",
         "/cluster | awaited db1 | go /cluster | see db1 has not returned",
-        "/cluster | level 1 | go /cluster | see Upgrade in progress | level 2",
+        "/cluster | level 7 | go /cluster | see Upgrade in progress | level 8",
     ],
     "GET /cluster/pause": ["/cluster/pause"],
     "GET /cluster/join-token": ["/cluster/join-token"],
