@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs this checkout for the given Python, starts a node on loopback and runs jobs through the CLI and reads the manual.
-# Then tests the outbound proxy and private CAs, whose rules depend on the Python version.
+# Then reads the backups of all releases, and tests the outbound proxy and private CAs, whose rules depend on the Python version.
 #
 #     tests/newest_python.sh /path/to/bin/python
 #
@@ -98,5 +98,10 @@ fi
 echo "The node ran its jobs and stopped."
 
 unset "${!CRONCORD_@}"
+for backup in "$checkout"/tests/data/releases/*/croncord.backup; do
+  croncord cluster restore "$backup" --dry-run >restore.log 2>&1 || fail "cannot read $backup: $(cat restore.log)"
+done
+echo "The backups of all releases can be read."
+
 venv/bin/pytest -q --gate --no-skips -m '' -p no:cacheprovider --basetemp="$work/tests" \
   "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py"

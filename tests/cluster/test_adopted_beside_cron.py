@@ -9,17 +9,13 @@ import email
 import fcntl
 import os
 import re
-import subprocess
-import sys
 import time
 from collections import defaultdict
 from datetime import datetime, timedelta
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from croncord.features.discovery.messages import Inventory, Scan
 from tests.cluster.adopted_lines import (
     ACCOUNTS,
     FAILED,
@@ -309,26 +305,3 @@ def test_a_node_with_fewer_privileges_than_cron_says_so(tmp_path):
         node.post("/api/v1/jobs", job)
         ended = node.fleet.wait_run(node.post("/api/v1/jobs/limit/run")["id"])
         assert ended["state"] == "succeeded", ended
-
-
-def test_below_level_6_a_missing_credential_needs_a_confirmation(tmp_path):
-    with site_and_node(tmp_path, ["logged"]) as (site, _):
-        site.start_cron(seconds_early=3600)
-        wait_for(site.host.path("/run/crond.pid").exists, what="cron to start")
-        reply = subprocess.check_output(
-            [
-                *site.host.prefix,
-                sys.executable,
-                "-m",
-                "croncord.features.discovery.host",
-                "n1",
-                "adopt",
-                "",
-            ],
-            input=msgspec.msgpack.encode(Scan(drafts="all", level=5)),
-        )
-    (draft,) = msgspec.msgpack.decode(reply, type=Inventory).drafts
-    (difference,) = draft.differences
-    assert (draft.spec.run_like, draft.spec.environment["REGION"]) == ("", "eu west")
-    assert "PGPASSWORD is left out" in difference.text
-    assert PASSWORD.encode() not in reply

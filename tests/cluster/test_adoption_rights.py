@@ -5,8 +5,8 @@ import os
 import pytest
 
 from croncord.features.imports.crontab.origin import digest_of
-from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
-from tests.support.releases import releases
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
+from tests.support.releases import release_at
 
 pytestmark = [
     pytest.mark.cluster,
@@ -93,9 +93,8 @@ def test_an_edited_script_runs_as_the_new_user_only_after_its_confirmation(tmp_p
 
 def test_doctor_names_a_job_that_release_0_6_gave_to_root(tmp_path):
     site = Site(tmp_path, "30 3 29 2 * nobody report\n")
-    site.node.release = next(it for it in releases() if it.level == 6)
+    site.node.release = release_at(6)
     with site.fleet:
-        wait_for(lambda: site.node.get("/api/v1/cluster")["level"]["agreed"] == 6, what="level 6")
         site.add_editor()
         site.edit_script_and_give_line_to_root()
         site.admin("discover", "update", "app-report", "--yes")

@@ -11,11 +11,11 @@ from croncord.features.discovery.host.sources import timer_source
 from croncord.features.discovery.host.timer_entries import TimerUnits
 from croncord.features.imports.systemd.host import Directories
 from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
-from tests.support.releases import releases
+from tests.support.releases import release_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
-RELEASE = next(it for it in releases() if it.level == 5)
+RELEASE = release_at(5)
 PROBLEMS = "/api/v1/problems?kind=adoption"
 DIGESTS_OF_TIMER = """
 import json, pathlib, sys
@@ -37,7 +37,6 @@ def test_only_a_real_change_is_reported_and_all_jobs_are_updated(tmp_path):
     [node] = fleet.nodes
     node.release = RELEASE
     with fleet:
-        wait_for(lambda: node.get("/api/v1/cluster")["level"]["agreed"] == 5, what="level 5")
         assert "Adopted 2 entries" in cli("discover", "adopt", "--node", "n1", "--yes")
         node.stop()
         crontab.write_text(crontab.read_text().replace("B=1", "B=2"))

@@ -2,10 +2,9 @@
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL
 from tests.support.nodes.fleet import wait_for
 from tests.support.nodes.mixed_fleet import PATIENCE, MixedFleet
-from tests.support.releases import releases
+from tests.support.releases import release_at
 from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
@@ -18,12 +17,9 @@ def keys(pager, action):
 
 
 def test_open_problems_survive_an_upgrade_and_a_killed_leader(tmp_path):
-    release, fixed = next(it for it in releases() if it.level == 5), tmp_path / "fixed"
+    release, fixed = release_at(5), tmp_path / "fixed"
     with http_sink() as chat, http_sink() as pager, MixedFleet(tmp_path, release, chat) as fleet:
         pager.body, node = b'{"status": "success"}', fleet.nodes[0]
-
-        def reach(level):
-            wait_for(lambda: node.get("/api/v1/cluster")["level"]["agreed"] == level, PATIENCE)
 
         def said():
             return [it["text"] for it in chat.payloads()]
@@ -32,7 +28,6 @@ def test_open_problems_survive_an_upgrade_and_a_killed_leader(tmp_path):
             found = node.get("/api/v1/notifications")["items"]
             return all(it["state"] == "delivered" for it in found)
 
-        reach(5)
         for path, body in (
             ("channels/chat", {"kind": "slack", "url": chat.url}),
             ("channels/pager", {"kind": "pagerduty", "url": pager.url, "key": "k" * 32}),
@@ -46,9 +41,7 @@ def test_open_problems_survive_an_upgrade_and_a_killed_leader(tmp_path):
             node.post(f"/api/v1/jobs/{name}/run")
         wait_for(lambda: len(said()) == len(NAMES) and is_delivered(), PATIENCE, "the alerts")
 
-        for each in fleet.nodes:
-            fleet.restart(each, None)
-        reach(LEVEL)
+        fleet.upgrade_together()
         node.post("/api/v1/jobs/later/run")  # a burst would arrive with or before its message
         wait_for(lambda: "later failed" in said()[-1] and is_delivered(), PATIENCE, "a new alert")
         assert len(said()) == len(keys(pager, "trigger")) == len(NAMES) + 1

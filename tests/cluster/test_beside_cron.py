@@ -55,7 +55,7 @@ def test_commands_find_what_they_find_under_cron(tmp_path, place):
     node = fleet["n1"]
     node.start(environment={**os.environ, **machine.environment})
     with fleet:
-        imported = fleet.command("crontab", "import", "--system", "-", answer=text)
+        imported = fleet.command("import", "cron", "--system", "-", answer=text)
         assert imported.returncode == 0, imported.stderr
         # Both clocks are set shortly before the next minute. A slow start only costs one more minute.
         ahead = max(0, 57 - int(time.time()) % 60)
@@ -124,7 +124,7 @@ def test_jobs_get_what_pam_gives_them_under_cron(tmp_path, place):
     with fleet:
         importer = isolated(tmp_path / "cron", text.replace("@reboot", "0 0 29 2 *"))
         subprocess.run(
-            [*importer, sys.executable, "-m", "croncord", "crontab", "import", "/etc/crontab"],
+            [*importer, sys.executable, "-m", "croncord", "import", "cron", "/etc/crontab"],
             env={**os.environ, "CRONCORD_URL": node.url, "CRONCORD_TOKEN": TOKEN},
             timeout=HANG_SECONDS,
             check=True,

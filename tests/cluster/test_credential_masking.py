@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.nodes.fleet import Fleet, run_cli, wait_for
 from tests.support.nodes.node_files import files_with
-from tests.support.releases import releases
+from tests.support.releases import release_at
 from tests.support.servers.notification_sinks import http_sink
 from tests.support.system.private_host import private_host
 from tests.support.system.system_cron import can_run
@@ -187,7 +187,7 @@ def test_a_credential_that_a_run_passes_on_reaches_no_channel_or_problem_list(tm
 
 
 def test_failure_and_queued_alerts_of_release_0_6_are_masked_after_the_upgrade(tmp_path):
-    release = next(it for it in releases() if it.level == 6)
+    release = release_at(6)
     with http_sink() as sink, host_and_node(tmp_path, release) as node:
         add_channels(node, sink)
         sink.status = 503

@@ -105,7 +105,7 @@ def test_every_run_of_a_day_is_as_under_cron(tmp_path, place):  # noqa: F811
         node.start(environment={**os.environ, **machine.environment})
         fleet.wait_ready()
         text = crontab(f"{here}/$CRONCORD_NOMINAL_TIME")
-        imported = fleet.command("crontab", "import", "--system", "-", answer=text)
+        imported = fleet.command("import", "cron", "--system", "-", answer=text)
         assert imported.returncode == 0, imported.stdout
         for minute, names in sorted(by_minute.items()):
             sleep_until(machine, minute - timedelta(seconds=3))

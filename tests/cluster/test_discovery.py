@@ -8,7 +8,6 @@ import pytest
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.node_files import files_with
 from tests.support.nodes.tuned_nodes import STEADY, tuned
-from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 
@@ -183,43 +182,3 @@ def test_a_node_that_is_down_says_so_and_has_no_entries(tmp_path):
         assert "w1" not in {it["node"] for it in listed["items"]}
         refused = member.post(f"{LIST}:adopt", {"node": "w1"}, expect=[503])
         assert "the node is down" in refused["detail"]
-
-
-def test_nodes_of_the_previous_release_are_too_old_and_prevent_adoptions(tmp_path):
-    release = next(it for it in releases() if it.level == 4)
-    fleet = Fleet(tmp_path, 2).running(tuned(STEADY))
-    new, old = fleet.nodes
-    old.release = release
-    give_samples(new)
-    with fleet:
-        wait_for(lambda: new.get("/api/v1/cluster")["level"]["agreed"] == 4, what="level 4")
-        old_worker, behind_old = worker_of(new, "old-worker"), worker_of(old, "behind-old")
-        old_worker.release = release
-        give_samples(behind_old)
-        old_worker.start()
-        behind_old.start()
-        expected = {"n1": "ok", "n2": "too_old", "old-worker": "too_old", "behind-old": "too_old"}
-        problems = by_node(wait_statuses(new, expected), "problems")
-        assert "on old-worker" in problems["old-worker"][0]
-        assert "on n2" in problems["n2"][0]
-        assert problems["behind-old"] == problems["n2"]
-
-        before = {it: it.read_bytes() for it in map(crontab_of, (new, behind_old))}
-        for body in ({"node": "n1"}, {"node": "n1", "dry_run": True}, {"node": "behind-old"}):
-            detail = new.post(f"{LIST}:adopt", body, expect=[409])["detail"]
-            assert "not yet upgraded: n2" in detail
-            assert "old-worker" in detail
-        samples = (it for it in tmp_path.glob("*-samples/**/*") if it.is_file())
-        assert {it: it.read_bytes() for it in samples} == before
-        assert new.get("/api/v1/jobs")["items"] == []
-
-        for worker in (old_worker, behind_old):
-            job = {"name": worker.name, "script": "true", "target": {"nodes": [worker.name]}}
-            new.post("/api/v1/jobs", job)
-            run = fleet.wait_run(new.post(f"/api/v1/jobs/{worker.name}/run")["id"])
-            assert run["state"] == "succeeded"
-            # A busy machine can make a report time out, but only a bad message closes the connection.
-            lost = [it for it in worker.log.read_text().splitlines() if "lost the connection" in it]
-            assert [it for it in lost if "is not responding" not in it] == []
-        for member in fleet.nodes:
-            assert "closed the connection to" not in member.log.read_text()

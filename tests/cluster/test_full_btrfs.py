@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet
-from tests.support.releases import releases
+from tests.support.releases import release_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -107,7 +107,7 @@ def test_member_survives_a_full_disk_and_keeps_what_it_acknowledged(tmp_path, di
     (node,) = fleet.nodes
     node.data_dir = disk / "data"
     if history == "upgraded":  # from 0.4.0, which crashed on a full btrfs disk
-        node.release = next(it for it in releases() if it.level == 4)
+        node.release = release_at(4)
     with fleet:
         add_jobs(node, node)
         before = finished_run(node)

@@ -1,4 +1,4 @@
-"""A daemon that was away for long finds its script again, also one that an earlier release started."""
+"""A daemon that was away for long finds its script again, also one that the previous release started."""
 
 from pathlib import Path
 
@@ -20,7 +20,8 @@ def test_what_was_taken_for_lost_is_followed_again_to_its_true_end(tmp_path):
     flag = tmp_path / "flag"
     fleet = Fleet(tmp_path).running(lost_after(8))
     away, other = fleet["n2"], fleet["n1"]
-    away.PROGRAM, away.release = ("-m", "croncord"), releases()[0]
+    for node in fleet.nodes:
+        node.release = releases()[-1]
     with fleet:
         job = {"name": "long", "script": SCRIPT.format(flag=flag), "target": {"nodes": ["n2"]}}
         other.post("/api/v1/jobs", job)

@@ -17,8 +17,7 @@ from jsonschema import Draft202012Validator
 from mcp.client.streamable_http import streamable_http_client
 
 from croncord.features.mcp.protocol import CAPABILITIES_KEY, VERSION_KEY
-from tests.support.nodes.fleet import TOKEN, Fleet, free_ports, wait_for
-from tests.support.releases import releases
+from tests.support.nodes.fleet import TOKEN, free_ports, wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -281,25 +280,6 @@ async def test_each_token_has_its_own_keys(fleet, node):
     assert [is_repeated for _, is_repeated in started] == [False, False]
     repeated = [await start(fleet.leader(), it, "run-1") for it in tokens]
     assert repeated == [(run, True) for run, _ in started]
-
-
-async def test_key_starts_one_run_during_and_after_an_upgrade(tmp_path):
-    mixed = Fleet(tmp_path)
-    old, new, _ = mixed.nodes
-    old.release = [it for it in releases() if it.level == 4][-1]
-    with mixed:
-        old.post("/api/v1/jobs", {"name": "keyed", "script": "true", "overlap": "allow"})
-        other = token(old, "other", role="operator")
-        runs = {it.name: (await start(it, TOKEN, it.name))[0] for it in (old, new)}
-        assert await start(new, TOKEN, old.name) == (runs[old.name], True)
-        assert (await start(old, TOKEN, new.name))[0] == runs[new.name]
-        old.stop()
-        old.release = None
-        mixed.start_cluster()
-        for key, run in runs.items():
-            assert await start(old, TOKEN, key) == (run, True)
-            assert (await start(old, other, key))[0] != run
-        assert len(old.get("/api/v1/runs?job=keyed")["items"]) == 4
 
 
 async def test_run_starts_once_and_waits_for_approval(fleet, node):

@@ -7,7 +7,7 @@ import pytest
 from tests.cluster.test_true_health import MONDAY, add_job, repair
 from tests.support.nodes.fleet import run_cli, wait_for
 from tests.support.nodes.watched_fleet import WatchedFleet
-from tests.support.releases import releases
+from tests.support.releases import release_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
@@ -77,7 +77,7 @@ def test_a_restore_pages_for_a_failure_that_could_not_be_delivered(tmp_path):
 
 
 def test_an_upgrade_pages_once_for_what_the_pager_never_had(tmp_path):
-    release = next(it for it in releases() if it.level == 6)
+    release = release_at(6)
     with WatchedFleet(tmp_path, MONDAY, 3, release=release) as fleet:
         wait_for(lambda: fleet.api.get("/api/v1/cluster")["level"]["agreed"] == 6)
         add_job(fleet, "failed")
@@ -96,9 +96,10 @@ def test_an_upgrade_pages_once_for_what_the_pager_never_had(tmp_path):
 
         for node in fleet.nodes:
             assert node.stop() == 0
+        for node in fleet.nodes:
             node.release = None
             fleet.start(node)
-            fleet.wait_ready()
+        fleet.wait_ready()
         assert paged(fleet, 5)[4:] == ["rerouted"]
         fleet.leader().kill()
         fleet.move_to("2031-03-03 13:05")

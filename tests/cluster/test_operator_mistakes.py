@@ -163,7 +163,7 @@ def test_a_wiped_first_node_reports_its_cluster_although_that_has_no_leader(tmp_
 
 
 def test_an_empty_first_node_rejoins_a_cluster_of_the_previous_release(tmp_path):
-    release = next(it for it in releases() if it.level == 4)
+    release = releases()[-1]
     with fleet_with_secret(tmp_path, release) as fleet:
         grow_to_three(fleet)
         create_job(fleet["n1"], "old")

@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
-from tests.support.releases import releases
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
+from tests.support.releases import release_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
@@ -44,7 +44,8 @@ class Shop:
     def run_import(self, text):
         file = self.directory / "copy"
         file.write_text(text)
-        return self.cli("crontab", "import", file, "--system", "--node", "n1")
+        command = ("crontab", "import") if self.node.release else ("import", "cron")
+        return self.cli(*command, file, "--system", "--node", "n1")
 
     def job(self, name):
         return self.node.get(f"/api/v1/jobs/{name}")
@@ -72,9 +73,8 @@ def test_only_new_jobs_get_the_result_of_the_work(tmp_path):
     )
     original = shop.line("adopted") + shop.line("edited")
     shop.crontab.write_text(original)
-    node.release = next(it for it in releases() if it.level == 6)
+    node.release = release_at(6)
     with shop.fleet:
-        wait_for(lambda: node.get("/api/v1/cluster")["level"]["agreed"] == 6, what="level 6")
         assert "Adopted 2 entries" in shop.cli("discover", "adopt", "--node", "n1", "--yes")
         shop.run_import(old_line)
         scripts = {it: shop.job(it)["script"] for it in old}

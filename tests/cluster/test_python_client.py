@@ -1,4 +1,4 @@
-"""The Python client against real clusters of this release and of release 0.3."""
+"""The Python client against real clusters of this release and of release 0.7.0."""
 
 import os
 import re
@@ -63,7 +63,7 @@ from croncord.operations.runs import RunView, RunWithOutcome
 client = Client()"""
 
 
-@pytest.fixture(scope="module", params=["current", "b51ee48"])
+@pytest.fixture(scope="module", params=["current", "255342a"])
 def nodes_of_release(request, tmp_path_factory):
     fleet = Fleet(tmp_path_factory.mktemp("client"))
     for node in fleet.nodes:
@@ -150,16 +150,9 @@ def test_wait_returns_the_last_attempt_on_the_node_that_failed(client):
     assert client.runs.output(run.id, attempt=1) == "attempt 1\n"
 
 
-def test_plans_and_groups_work_or_are_reported_as_unsupported(cluster, client):
+def test_plans_and_groups_work(cluster, client):
     group = {"for_each": {"items": ["a", "b"]}, "rollout": {"batch": 1}}
     jobs = [{"name": "each", "script": '[ "$CRONCORD_ITEM" = a ]', **group}]
-    if cluster.nodes[0].release:
-        for method in ("plan", "apply"):
-            with pytest.raises(errors.Unsupported, match=f"not support POST /api/v1/jobs:{method}"):
-                getattr(client.jobs, method)(jobs)
-        with pytest.raises(errors.Invalid, match="does not support"):
-            client.jobs.list(tag=["a", "b"])
-        return
     assert [it.change for it in client.jobs.plan(jobs).items] == ["create"]
     with LossyProxy(cluster.nodes[0].url) as proxy:
         assert Client([proxy.url, cluster.nodes[1].url], token=TOKEN).jobs.apply(jobs).applied

@@ -5,7 +5,6 @@ import os
 import pytest
 
 from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
-from tests.support.releases import releases
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
@@ -79,12 +78,9 @@ raise SystemExit(main())
 """
 
 
-@pytest.mark.parametrize("old", ["", "n1", "n2"])
-def test_members_form_no_cluster_of_their_own_while_the_restored_one_starts(tmp_path, old):
+def test_members_form_no_cluster_of_their_own_while_the_restored_one_starts(tmp_path):
     fleet, backup, flag = Fleet(tmp_path), tmp_path / "backup", tmp_path / "may-register"
     first, *others = fleet.nodes
-    if old:
-        fleet[old].release = next(it for it in releases() if it.level == 5)
     with fleet:
         first.post("/api/v1/jobs", {"name": "kept", "script": "true"})
         run_cli(

@@ -1,4 +1,4 @@
-"""A cluster of an earlier release is upgraded node by node, and turned back half way, while it works."""
+"""A cluster of the latest release is upgraded node by node, and turned back half way, while it works."""
 
 import pytest
 
@@ -10,15 +10,14 @@ from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 
-NEWEST = releases()[-1]
-OLDER = [pytest.param(it, marks=pytest.mark.slow) for it in releases()[:-1]]
+LATEST = releases()[-1]
 NOW = None
 """The present code."""
 
 
 @pytest.fixture
-def fleet(release, tmp_path):
-    with http_sink() as sink, MixedFleet(tmp_path, release, sink) as running:
+def fleet(tmp_path):
+    with http_sink() as sink, MixedFleet(tmp_path, LATEST, sink) as running:
         running.settle()
         yield running
 
@@ -31,7 +30,6 @@ def to_upgrade(node) -> list[str]:
     return [each["name"] for each in node.get("/api/v1/cluster")["level"]["nodes_below"]]
 
 
-@pytest.mark.parametrize("release", [*OLDER, NEWEST], ids=lambda it: it.name)
 def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     first, second = fleet.followers()
     old_leader = fleet.leader()
@@ -51,8 +49,7 @@ def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     fleet.check_states()
 
 
-@pytest.mark.parametrize("release", [*OLDER, NEWEST], ids=lambda it: it.name)
-def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet, release):
+def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet):
     first, second = fleet.followers()
     old_leader = fleet.leader()
     fleet.restart(first, NOW)
@@ -64,12 +61,12 @@ def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet, release):
     fleet.restart(second, NOW)
     fleet.check_on_time(*fleet.nodes)
     fleet.use(second)
-    assert (level(second), to_upgrade(second)) == (release.level, [])
-    fleet.restart(first, release)
+    assert (level(second), to_upgrade(second)) == (LATEST.level, [])
+    fleet.restart(first, LATEST)
     fleet.check_on_time(second, old_leader)
     fleet.use(first, second)
-    fleet.restart(old_leader, release)
-    fleet.restart(second, release)
+    fleet.restart(old_leader, LATEST)
+    fleet.restart(second, LATEST)
     fleet.check_on_time(*fleet.nodes)
     fleet.use(second)
     fleet.finish()

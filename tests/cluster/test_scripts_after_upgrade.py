@@ -6,7 +6,7 @@ import pytest
 
 from croncord.web.pages.jobs.url_template import script_from
 from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
-from tests.support.releases import releases
+from tests.support.releases import release_at
 
 pytestmark = pytest.mark.cluster
 
@@ -33,7 +33,7 @@ SCRIPTS = {
 def test_doctor_names_falsely_successful_scripts_until_they_are_repaired(tmp_path):
     fleet, file = Fleet(tmp_path, 1), tmp_path / "script.py"
     (node,) = fleet.nodes
-    node.release = next(it for it in releases() if it.level == 5)
+    node.release = release_at(5)
     file.write_text(WRITE_CALLS)
     scripts = SCRIPTS | json.loads(node.release.python(file))
 

@@ -49,7 +49,7 @@ def test_teams_and_starters_get_no_more_than_their_grants(tmp_path, capfd):
 
         crontab = tmp_path / "crontab"
         crontab.write_text(CRONTAB)
-        assert croncord("crontab", "import", str(crontab), "--any-node", "--yes")[0] == 0
+        assert croncord("import", "cron", str(crontab), "--any-node", "--yes")[0] == 0
         (job,) = (it for it in node.get("/api/v1/jobs")["items"] if it["name"] != "grab")
         starter = token("ci", scopes=["run"])
         for variable in ("BASH_ENV=$(id >&2)", "PATH=/srv", "SHELL=/srv/sh"):

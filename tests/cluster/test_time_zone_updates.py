@@ -10,7 +10,7 @@ from croncord.schedule.zone_files import bundled_release
 from tests.support.nodes.fake_clocks import SleepyMachine
 from tests.support.nodes.fleet import Fleet, wait_for
 from tests.support.nodes.tuned_nodes import tuned
-from tests.support.releases import releases
+from tests.support.releases import release_at
 from tests.support.zone_data import write_package
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
@@ -126,11 +126,11 @@ def test_leaders_with_old_rules_follow_the_newest_member(tmp_path):
 def test_upgrade_from_a_release_that_stored_no_rules(tmp_path, count):
     fleet = ZoneFleet(tmp_path, count).running(("-m", "croncord"))
     for node in fleet.nodes:
-        node.release = next(it for it in releases() if it.level == 5)
+        node.release = release_at(5)
     with fleet:
         fleet.add_jobs()
-        for node in fleet.nodes:
-            fleet.upgrade(node)
+        fleet.upgraded.update(fleet.nodes)
+        fleet.upgrade_together()
         fleet.wait_next_runs("01-15T06", "01-15T13")
         fleet.check_morning()
         fleet.check_afternoon()

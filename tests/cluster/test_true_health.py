@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.nodes.fleet import wait_for
 from tests.support.nodes.watched_fleet import WatchedFleet
-from tests.support.releases import releases
+from tests.support.releases import release_at
 
 pytestmark = [pytest.mark.cluster, pytest.mark.full]
 
@@ -173,7 +173,7 @@ def test_a_healthy_node_has_no_problem_and_sends_nothing_for_a_month(fleet):
 
 
 def test_an_upgrade_keeps_acknowledgments_and_pages_nobody(tmp_path):
-    release = next(it for it in releases() if it.level == 6)
+    release = release_at(6)
     scheduled, manual = ([f"{kind}-{it}" for it in range(6)] for kind in ("weekly", "manual"))
     with WatchedFleet(tmp_path, MONDAY, 3, release=release) as fleet:
         wait_for(lambda: fleet.api.get("/api/v1/cluster")["level"]["agreed"] == 6)
@@ -191,9 +191,10 @@ def test_an_upgrade_keeps_acknowledgments_and_pages_nobody(tmp_path):
 
         for node in fleet.nodes:
             assert node.stop() == 0
+        for node in fleet.nodes:
             node.release = None
             fleet.start(node)
-            fleet.wait_ready()
+        fleet.wait_ready()
         fleet.expect("no_node", *["failure"] * 6, alerts=6)
         fleet.move_to("2031-03-05 13:00")
         listed = fleet.api.get("/api/v1/problems?kind=failure")["items"]

@@ -93,7 +93,7 @@ def test_a_job_whose_user_exists_nowhere_fails(fleet, croncord):
 @pytest.mark.parametrize(
     ("command", "text"),
     [
-        (["crontab", "import", "--system"], "0 3 1 1 * root id\n"),
+        (["import", "cron", "--system"], "0 3 1 1 * root id\n"),
         (
             ["import", "systemd"],
             (

@@ -1,7 +1,7 @@
 """A cluster of the latest release is upgraded while workers and autonomous jobs run every second."""
 
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from datetime import datetime
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ from croncord.domain.feature_level import LEVEL
 from tests.support.nodes.fleet import FleetNode, free_ports, is_active, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet
 from tests.support.nodes.mixed_fleet import ON_TIME_RUNS, PATIENCE, MixedFleet
-from tests.support.releases import releases
+from tests.support.releases import release_at, releases
 from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
@@ -131,26 +131,26 @@ class FleetWithWorkers(MixedFleet):
             Job(self, "on-member", self["n1"], autonomous=True),
             Job(self, "assigned", self.workers[1], misfire={"policy": "run_all"}),
         ]
-        self.restarts = {}
+        self.restarts = defaultdict(list)
         """When each node was stopped, and when its jobs ran on time again."""
 
     def wait_ready(self, seconds=PATIENCE):
         for node in self.alive():
             wait_for(node.is_ready, seconds, f"{node.name} to be ready")
 
-    def upgrade(self, node):
+    def upgrade(self, node, release=NOW):
         stopped_at = time.time()
         if node in self.workers:
             assert node.stop() == 0
-            node.release = NOW
+            node.release = release
             node.start()
             wait_until_up(self["n1"], node)
         else:
-            self.restart(node, NOW)
+            self.restart(node, release)
         for job in self.jobs:
             if job.node is node:
                 job.check_on_time(time.time())
-        self.restarts[node] = (stopped_at, time.time())
+        self.restarts[node].append((stopped_at, time.time()))
 
     def check_phase(self, level, *leaders):
         """Edit the jobs under one of these leaders, and wait until all jobs run on time."""
@@ -166,9 +166,9 @@ class FleetWithWorkers(MixedFleet):
     def finish(self):
         for job in self.jobs:
             missed = job.finish()
-            stopped_at, recovered_at = self.restarts[job.node]
             if job.is_autonomous:  # it has no daemon to start it while its own node restarts
-                missed = [it for it in missed if not stopped_at - 1 <= it <= recovered_at]
+                for stopped_at, recovered_at in self.restarts[job.node]:
+                    missed = [it for it in missed if not stopped_at - 1 <= it <= recovered_at]
             assert missed == [], job.name
         super().finish()
 
@@ -227,6 +227,31 @@ def test_workers_are_upgraded_before_members(fleet):
     fleet.check_phase(LEVEL, *fleet.nodes)
     fleet.finish()
     fleet.check_states()
+
+
+def test_a_cluster_with_an_old_log_is_upgraded_and_rolled_back(tmp_path):
+    with http_sink() as sink:
+        fleet = FleetWithWorkers(tmp_path, release_at(3), sink).running(FleetNode.PROGRAM)
+        with fleet:  # no snapshot is due, so each journal begins at the first level
+            fleet["n1"].post("/api/v1/jobs", {"name": "ancient", "script": "true"})
+            fleet.wait_run(fleet["n1"].post("/api/v1/jobs/ancient/run")["id"])
+            fleet.upgrade_together(LATEST)
+            fleet.settle()
+            fleet["n1"].post("/api/v1/cluster/hold-level")
+
+            fleet.upgrade(upgrade_members(fleet))
+            for worker in fleet.workers:
+                fleet.upgrade(worker)
+            fleet.check_phase(LATEST.level, *fleet.nodes)
+            assert all("converted the data" in it.log.read_text() for it in fleet.nodes)
+
+            for node in (*fleet.workers, *fleet.nodes):
+                fleet.upgrade(node, LATEST)
+            fleet.check_phase(LATEST.level, *fleet.nodes)
+            assert fleet["n1"].get("/api/v1/jobs/ancient")["state"] == "succeeded"
+            assert fleet["n1"].get("/api/v1/audit/verify")["intact"]
+            fleet.finish()
+            fleet.check_states()
 
 
 @pytest.mark.parametrize("release", [LATEST, NOW], ids=["old-worker", "new-worker"])

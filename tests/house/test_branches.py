@@ -7,6 +7,7 @@ import pytest
 from tests import ROOT
 from tests.house.test_replicated_state import LINE
 
+PACKED_LIMIT = 100
 LIMIT = 20
 LIMIT_ON_THE_PATH_OF_A_RUN = 15
 PATH_OF_A_RUN = ("croncord/scheduler", "croncord/node/agent")
@@ -92,3 +93,54 @@ def test_the_path_of_a_run_has_the_lower_limit():
     strict = ("state/jobs.py", "scheduler/planner.py", "node/agent/agent.py")
     assert {limit_of(ROOT / "croncord" / it) for it in strict} == {15}
     assert limit_of(ROOT / "croncord/web/errors.py") == 20
+
+
+def assigns_unrelated_pairs(node):
+    """Whether it is `a, b = x, y`, other than a swap."""
+    if not isinstance(node, ast.Assign) or not isinstance(node.value, ast.Tuple):
+        return False
+    if not isinstance(node.targets[0], ast.Tuple):
+        return False
+    used = {ast.unparse(it) for it in ast.walk(node.value) if isinstance(it, ast.expr)}
+    return used.isdisjoint(map(ast.unparse, node.targets[0].elts))
+
+
+def is_packed(node):
+    match node:
+        case ast.IfExp():
+            return node.end_lineno > node.lineno
+        case ast.BoolOp() if any(isinstance(it, ast.BoolOp) for it in node.values):
+            return sum(len(it.values) for it in ast.walk(node) if isinstance(it, ast.BoolOp)) > 5
+        case ast.ListComp() | ast.SetComp() | ast.DictComp() | ast.GeneratorExp():
+            return sum(map(own_branches, node.generators)) > 3
+    return assigns_unrelated_pairs(node)
+
+
+def packed_lines(source):
+    return [node.lineno for node in ast.walk(ast.parse(source)) if is_packed(node)]
+
+
+def test_packed_forms_stay_rare():
+    found = [
+        f"{path.relative_to(ROOT)}:{line}"
+        for path in sorted((ROOT / "croncord").rglob("*.py"))
+        for line in packed_lines(path.read_text())
+    ]
+    assert len(found) < PACKED_LIMIT, "\n".join(found)
+
+
+@pytest.mark.parametrize(
+    ("source", "is_found"),
+    [
+        ("a, b = x, y", True),
+        ("a, b = b, a", False),
+        ("(a\nif b else c)", True),
+        ("a if b else c", False),
+        ("a and b or c and d", True),
+        ("a and b or c", False),
+        ("[a for a in b if c for d in e if f]", True),
+        ("[a for a in b if c for d in e]", False),
+    ],
+)
+def test_each_packed_form_is_found(source, is_found):
+    assert bool(packed_lines(source)) == is_found

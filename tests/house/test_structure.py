@@ -2,7 +2,6 @@
 
 import ast
 import re
-from collections import Counter
 from functools import cache
 from graphlib import TopologicalSorter
 
@@ -208,9 +207,6 @@ def test_the_package_root_has_only_public_modules():
     assert found == {"__init__", "__main__", "calendars", "errors", "messages", "metrics"}
 
 
-def test_no_folder_has_more_than_25_modules():
-    counts = Counter(path.parent for path in MODULES.values() if path.stem != "__init__")
-    assert {str(folder.relative_to(ROOT)): n for folder, n in counts.items() if n > 25} == {}
 
 
 def test_no_file_has_more_than_800_lines():

@@ -8,7 +8,8 @@ from croncord.raft.engine.membership import voter
 from croncord.raft.wire.transport import WireTransport
 
 SECRET = b"the cluster secret"
-READ = {"type": "read", "id": 1}
+READ = {"type": "read", "id": 1, "cluster": ""}
+HELLO = {"type": "hello", "cluster": ""}
 
 
 class End:

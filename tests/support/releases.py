@@ -15,7 +15,6 @@ from tests import ROOT
 
 DATA = ROOT / "tests" / "data" / "releases"
 LIST = DATA / "releases.toml"
-_RUN_WITH_RELEASE = Path(__file__).with_name("run_with_release.py")
 _UNPACKED = Path(sys.prefix) / "releases"
 
 
@@ -55,10 +54,14 @@ class Release:
 
     def run_python(self, script: Path, *words: object) -> subprocess.CompletedProcess[bytes]:
         """Run a script of today's tests with this release, and wait for it."""
-        command = [sys.executable, *map(str, (_RUN_WITH_RELEASE, script, *words))]
-        return subprocess.run(
-            command, cwd=self.source, env=self.environment(), capture_output=True, check=False
-        )
+        with tempfile.TemporaryDirectory() as directory:
+            # Only its package: the release has a `tests` folder too, and the script needs today's.
+            Path(directory, "croncord").symlink_to(self.source / "croncord")
+            environment = {**os.environ, "PYTHONPATH": f"{directory}{os.pathsep}{ROOT}"}
+            command = [sys.executable, *map(str, (script, *words))]
+            return subprocess.run(
+                command, cwd=directory, env=environment, capture_output=True, check=False
+            )
 
     def python(self, script: Path, *words: object) -> bytes:
         """The same; returns what it printed, or fails with what it said."""
@@ -68,8 +71,13 @@ class Release:
 
 
 def releases() -> list[Release]:
-    """All that the present one must work with, oldest first."""
+    """All whose data must open, oldest first. The last one can also share a cluster with this one."""
     return [Release(**each) for each in tomllib.loads(LIST.read_text())["release"]]
+
+
+def release_at(level: int) -> Release:
+    """Return the release that wrote the data of that format."""
+    return next(it for it in releases() if it.level == level)
 
 
 def _unpack(commit: str, place: Path) -> None:

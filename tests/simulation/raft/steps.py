@@ -66,7 +66,9 @@ def inject(world, source, target, message):
     """Deliver one message out of order."""
     receiver = world.nodes[target]
     node = next(n for n in receiver.engine.connected if n.id == source)
-    receiver.transport._onMessageReceived(node, message)
+    receiver.transport._onMessageReceived(
+        node, {"cluster": receiver.engine.log.cluster_id, **message}
+    )
 
 
 def answer(term, next_index, **fields):

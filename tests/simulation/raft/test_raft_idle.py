@@ -17,8 +17,6 @@ class Threads:
     def __init__(self, world):
         self.world = world
         self.wake_at = {}
-        self.always_busy = ()
-        """The nodes that tick like those of release 0.4.0."""
 
     def run(self, seconds):
         """Return how often each node ticked."""
@@ -29,9 +27,7 @@ class Threads:
             world.deliver_all()
             for name, node in world.nodes.items():
                 if name in receivers or world.now >= self.wake_at.get(name, 0):
-                    is_old = name in self.always_busy
-                    wait = BUSY_WAIT_SECONDS if is_old else node.engine.wait_seconds()
-                    self.wake_at[name] = world.now + wait
+                    self.wake_at[name] = world.now + node.engine.wait_seconds()
                     world.tick(name)
                     ticks[name] += 1
             world.check()
@@ -58,13 +54,6 @@ def test_an_idle_group_ticks_only_for_four_heartbeats_a_second(idle):
     ticks = idle.run(10)
     assert ticks == pytest.approx({"n1": 80, "n2": 40, "n3": 40}, abs=3)
     assert {node.engine.term for node in idle.world.nodes.values()} == {term}
-
-
-def test_followers_of_an_earlier_release_keep_an_idle_leader(idle):
-    idle.always_busy = ("n2", "n3")
-    for _ in range(100):
-        idle.run(0.05)
-        assert idle.world.now - idle.world.nodes["n2"].engine.last_contact < 0.3
 
 
 def test_a_command_ends_the_idle_state_on_all_nodes(idle):

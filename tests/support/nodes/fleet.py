@@ -230,7 +230,7 @@ class Fleet:
         """Start all nodes and wait until every feature can be used."""
         self.start_nodes()
         self.wait_ready()
-        if all(node.release is None for node in self.nodes):
+        if len({node.release for node in self.nodes}) == 1:
             wait_for(self._has_newest_level, what="the newest cluster feature level")
 
     def start_nodes(self) -> None:
@@ -240,8 +240,16 @@ class Fleet:
                 node.start()
 
     def _has_newest_level(self) -> bool:
-        level = self.nodes[0].get("/api/v1/cluster")["level"]
-        return level["agreed"] == level["newest"]
+        level = self.nodes[0].get("/api/v1/cluster").get("level")  # 0.1.0 has none
+        return level is None or level["agreed"] == level["newest"]
+
+    def upgrade_together(self, release: Release | None = None) -> None:
+        """Stop all members, and start them with a release or the present code."""
+        for node in self.alive():
+            assert node.stop() == 0
+        for node in self.nodes:
+            node.release = release
+        self.start_cluster()
 
     def close(self) -> None:
         """Stop all nodes, and the scripts that would outlive them."""

@@ -2,23 +2,23 @@
 
 import re
 import signal
-import subprocess
-import sys
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from croncord import __version__
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.raft.applier import Applier
 from croncord.raft.engine.pysyncobj_base import REGULAR
 from croncord.raft.journal import LmdbJournal
+from croncord.raft.opening import LogOpener
 from croncord.raft.snapshotfile import SnapshotFiles
-from croncord.state.image import decode_image
 from croncord.state.state import ClusterState
+from croncord.upgrades.old_log import read_image
 from tests.recording import activity_since_2
 from tests.recording.node_of_release import PASSWORD, SMALL_SNAPSHOTS, whole
 from tests.recording.replay import differences, tables
-from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, is_active, wait_for
+from tests.support.nodes.fleet import Fleet, FleetNode, is_active, wait_for
 from tests.support.releases import Release
 from tests.support.servers.notification_sinks import HttpSink
 
@@ -28,8 +28,7 @@ OUTPUT = [str(number) for number in range(1, 3001)]
 ON_TIME_RUNS = 4
 """So many scheduled runs in a row must start within their own second, in each phase."""
 NEEDS_UPGRADE = re.compile(
-    r"could not decide.*This needs.*"  # releases up to 0.3.0
-    r"|(?:scheduling failed|could not commit|could not schedule).*This feature needs.*"
+    r"(?:scheduling failed|could not commit|could not schedule).*This feature needs.*"
 )
 """What a leader logs when it plans something that the cluster feature level does not allow."""
 
@@ -78,8 +77,6 @@ class MixedFleet(Fleet):
         super().__init__(directory, 3)
         self._witness, self._flag = directory / "witness", directory / "flag"
         self._sink = sink
-        self._level = release.level
-        """What every node knows, however far the upgrade has come."""
         self._keys: dict[str, str] = {}
         self._used = 0
         """How many times a node was used."""
@@ -154,18 +151,11 @@ class MixedFleet(Fleet):
         node.post("/api/v1/users", {"name": "ada", "role": "viewer", "password": PASSWORD})
         for job in jobs(self._witness, self._flag):
             node.post("/api/v1/jobs", {"overlap": "allow", **job})
-        if self._level >= 2:
-            self._settle_newer(node)
+        self._settle_channels(node)
         self._long = node.post("/api/v1/jobs/long/run")["id"]
         self.wait_run(self._long, "running")
 
-    def _settle_newer(self, node: FleetNode) -> None:
-        """Give it what came with level 2, as soon as it is there."""
-
-        def is_there() -> bool:
-            return node.get("/api/v1/cluster")["level"]["agreed"] == self._level
-
-        wait_for(is_there, PATIENCE, "the level of the release")
+    def _settle_channels(self, node: FleetNode) -> None:
         body = '{"event": "{event}", "run": {"id": "{run}"}}'
         team = {"kind": "webhook", "url": self._sink.url, "body": body}
         self._keys = activity_since_2.settle(node, team, {"channels": ["hook"]})
@@ -183,8 +173,7 @@ class MixedFleet(Fleet):
             hanging.append(_run(node, "hangs"))
             self._backfill(node)
             self._edit(node)
-            if self._level >= 2:
-                self._failed.add(activity_since_2.use(self, node, self._keys))
+            self._failed.add(activity_since_2.use(self, node, self._keys))
         for node, run_id in zip(nodes, hanging, strict=True):
             self.wait_run(run_id, "running", seconds=PATIENCE)
             node.post(f"/api/v1/runs/{run_id}/kill", {"grace_seconds": 0})
@@ -216,7 +205,7 @@ class MixedFleet(Fleet):
 
     def _edit(self, node: FleetNode) -> None:
         """Save a job with all fields, then edit it through another node, and a user and a channel."""
-        job = whole(self._level) | {"name": f"whole-{self._used}"}
+        job = whole(OLDEST_LEVEL) | {"name": f"whole-{self._used}"}
         job["target"] = job["target"] | {"nodes": ["n1", "n2"]}
         node.post("/api/v1/jobs", job)
         other = next(each for each in self.alive() if each is not node)
@@ -274,24 +263,20 @@ class MixedFleet(Fleet):
         return {each["run"]["id"] for each in self._sink.payloads() if each["event"] == "failure"}
 
     def check_states(self) -> None:
-        """Pull all plugs at once and compare what each node has agreed on, value by value."""
-        for node in self.alive():
-            node.signal(signal.SIGKILL)
+        check_states(self.nodes)
         for node in self.nodes:
-            node.process.wait(10)
             assert "CRITICAL" not in node.log.read_text()
-        first, *others = map(tables, _states(self.nodes))
-        for node, other in zip(self.nodes[1:], others, strict=True):
-            assert [*differences(first, other, node.name)] == []
 
 
-def old_cli(release, node, *arguments):
-    return subprocess.check_output(
-        [sys.executable, "-m", "croncord", *arguments, "--url", node.url, "--token", TOKEN],
-        cwd=release.source,
-        env=release.environment(None),
-        text=True,
-    )
+def check_states(nodes: list[FleetNode]) -> None:
+    """Pull all plugs at once and compare what each node has agreed on, value by value."""
+    for node in nodes:
+        node.signal(signal.SIGKILL)
+    for node in nodes:
+        node.process.wait(10)
+    first, *others = map(tables, _states(nodes))
+    for node, other in zip(nodes[1:], others, strict=True):
+        assert [*differences(first, other, node.name)] == []
 
 
 def _put(node: FleetNode, path: str, body: dict) -> None:
@@ -309,13 +294,15 @@ def _states(nodes: list[FleetNode]) -> list[ClusterState]:
     until = min(journal.last_index for journal in journals)
     found = []
     for node, journal in zip(nodes, journals, strict=True):
-        applier = Applier()
-        stored = SnapshotFiles(node.data_dir / "raft", decode_image).load()
-        assert stored is not None, "snapshots are small and many"
-        applier.restore(stored[0].index, stored[1])
+        applier = Applier(level=OLDEST_LEVEL)
+        opener = LogOpener(applier)
+        if stored := SnapshotFiles(node.data_dir / "raft", read_image).load():
+            opener.restore(stored[0].index, stored[1])
         for entry, index, _term in journal.entries:
-            if applier.applied_index < index <= until and entry[:1] == REGULAR:
-                applier.apply(index, entry[1:])
+            is_due = applier.applied_index < index <= until and entry[:1] == REGULAR
+            if is_due and not opener.apply(index, entry[1:]):
+                opener.adopt(index, entry[1:], opener.convert(entry[1:]))
+        assert opener.old is None
         journal.close()
         found.append(applier.state)
     return found

@@ -4,7 +4,6 @@ import shutil
 
 import msgspec
 import pytest
-from pysyncobj.node import Node
 
 from croncord.errors import DuplicateMember
 from croncord.raft.journal import LmdbJournal
@@ -143,16 +142,6 @@ def test_restarted_member_replaces_its_connection_at_the_first_attempt(ends, ins
     after.transport.disk = disk
     connect(after, ada)
     assert after.transport._tries["ada"] == 1
-
-
-def test_older_release_gets_no_message_that_it_does_not_know(ends):
-    older, newer = ends("ada"), ends("zoe", instance="1")
-    newer.knows(older)
-    assert turn_until(lambda: older.connected and newer.connected, older, newer, turns=TURNS)
-    newer.transport._report_processes()
-    newer.transport.send(Node("ada"), READ)
-    assert turn_until(lambda: older.received, older, newer, turns=TURNS)
-    assert not older.transport._guard._reports
 
 
 def test_hello_has_only_the_released_fields():

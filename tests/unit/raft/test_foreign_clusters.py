@@ -4,6 +4,8 @@ import pytest
 
 from croncord.domain.feature_level import LEVEL
 from croncord.raft.journal import LmdbJournal
+from croncord.raft.wire import transport
+from croncord.raft.wire.handshake import Handshake
 from tests.support.raft_endpoints import End, turn_until
 
 
@@ -73,3 +75,25 @@ def test_the_journal_keeps_its_cluster_id(tmp_path):
         assert journal.cluster_id == stored
         journal.bind_to_cluster("one")
         journal.close()
+
+
+@pytest.mark.parametrize(
+    ("stated", "is_leader", "connects"),
+    [(6, True, False), (1, False, False), (1, True, True), (7, False, True), (None, False, True)],
+    ids=["old leader", "old follower", "only voter", "level 7", "upgraded"],
+)
+def test_a_node_with_an_unopened_log_refuses_releases_below_level_7(
+    end, monkeypatch, stated, is_leader, connects
+):
+    def as_stated(**fields):
+        return Handshake(**fields | ({"level": stated} if fields["name"] == "b" else {}))
+
+    monkeypatch.setattr(transport, "Handshake", as_stated)
+    waiting, other = end("a", "one"), end("b", "one")
+    other.transport.level = LEVEL
+    other.transport.is_leader = is_leader
+    waiting.knows(other)
+    other.knows(waiting)
+    assert turn_until(lambda: waiting.connected or waiting.transport.unreached(), waiting, other)
+    assert bool(waiting.connected) == connects
+    assert connects or "an earlier release" in waiting.transport.unreached()["b"][0]

@@ -281,13 +281,6 @@ async def test_a_state_that_differs_from_the_leaders_stops_the_node():
         other.check_digest(index, digest)
 
 
-async def test_digests_that_the_release_a8960ff_makes_are_not_compared():
-    applier = Applier()
-    for number in range(2, 65):
-        applier.apply(number, entry(number))
-    applier.check_digest(64, "0a1b2c3d:00112233445566778899aabbccddeeff")
-
-
 async def test_a_level_that_this_release_does_not_know_stops_the_node_with_what_to_install():
     applier = Applier()
     raised = RaiseLevel(at=AT, by="node:n1", term=1, level=LEVEL + 1)

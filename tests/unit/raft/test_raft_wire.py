@@ -16,7 +16,7 @@ from croncord.raft.wire import transport as transport_module
 from croncord.raft.wire.handshake import Cipher, Handshake, HandshakeError
 from croncord.raft.wire.resolve import Resolver, is_loopback, split_address
 from croncord.raft.wire.transport import HANDSHAKES_MAX
-from tests.support.raft_endpoints import GARBAGE, READ, SECRET, dial, is_closed, turn_until
+from tests.support.raft_endpoints import GARBAGE, HELLO, READ, SECRET, dial, is_closed, turn_until
 from tests.support.waiting import wait_until
 
 
@@ -32,10 +32,10 @@ def test_two_nodes_connect_and_talk_both_ways(ends, secret):
     ada, bob = pair(ends, (secret, secret))
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
     ada.transport.send(Node("bob"), READ)
-    bob.transport.send(Node("ada"), {"type": "hello"})
+    bob.transport.send(Node("ada"), HELLO)
     assert turn_until(lambda: ada.received and bob.received, ada, bob)
     assert bob.received == [("ada", READ)]
-    assert ada.received == [("bob", {"type": "hello"})]
+    assert ada.received == [("bob", HELLO)]
 
 
 @pytest.mark.parametrize("secret", [SECRET, None])
@@ -50,7 +50,7 @@ def test_a_message_is_readable_on_the_network_only_without_a_secret(ends, monkey
     ada, bob = pair(ends, (secret, secret))
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
     sent.clear()
-    ada.transport.send(Node("bob"), {"type": "hello"})
+    ada.transport.send(Node("bob"), HELLO)
     assert turn_until(lambda: bob.received, ada, bob)
     assert (b"hello" in sent) == (secret is None)
 
@@ -131,7 +131,7 @@ def test_large_messages_arrive_whole(ends):
     ada, bob = pair(ends)
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
     entry = random.Random(1).randbytes(5_000_000)
-    ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry]})
+    ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry], "cluster": ""})
     assert turn_until(lambda: bob.received, ada, bob)
     assert bob.received[0][1]["entries"] == [entry]
     assert ada.transport.pending(Node("bob")) == 0
@@ -251,6 +251,8 @@ def test_every_message_survives_the_codec_and_is_checked(kind):
         name: samples[types[0] if isinstance(types, tuple) else types]
         for name, types in messages.FIELDS[kind].items()
     }
+    if kind not in messages._OF_TRANSPORT:
+        fields["cluster"] = "x"
     message = {"type": kind, **fields}
     assert messages.decode(messages.encode(message)) == message
     for name in fields:
@@ -263,7 +265,7 @@ def test_every_message_survives_the_codec_and_is_checked(kind):
     "told", [{"acknowledged": -1}, {"acknowledged": "1"}, {"held": 3}, {"held": {"n1": "x"}}]
 )
 def test_what_a_leader_sends_about_disks_is_checked_too(told):
-    heartbeat = {"type": "append_entries", "term": 1, "commit_index": 1, "probe": 0}
+    heartbeat = {"type": "append_entries", "term": 1, "commit_index": 1, "probe": 0, "cluster": ""}
     sound = {**heartbeat, "acknowledged": 1, "held": {"n1": 1}}
     assert messages.decode(messages.encode(sound)) == sound
     with pytest.raises(ValueError, match=r"append_entries|held"):

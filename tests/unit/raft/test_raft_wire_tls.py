@@ -12,7 +12,7 @@ from pysyncobj.node import Node
 from croncord.raft.wire import transport as transport_module
 from croncord.raft.wire.transport import HANDSHAKES_MAX
 from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, node_tls, write_files
-from tests.support.raft_endpoints import GARBAGE, READ, dial, is_closed, turn_until
+from tests.support.raft_endpoints import GARBAGE, HELLO, READ, dial, is_closed, turn_until
 
 pytestmark = pytest.mark.heavy
 
@@ -48,9 +48,9 @@ def test_two_nodes_of_one_ca_talk_both_ways(certified):
     introduce(ada, bob)
     assert turn_until(lambda: connected(ada, bob), ada, bob)
     ada.transport.send(Node("bob"), READ)
-    bob.transport.send(Node("ada"), {"type": "hello"})
+    bob.transport.send(Node("ada"), HELLO)
     assert turn_until(lambda: ada.received and bob.received, ada, bob)
-    assert (ada.received, bob.received) == ([("bob", {"type": "hello"})], [("ada", READ)])
+    assert (ada.received, bob.received) == ([("bob", HELLO)], [("ada", READ)])
     assert ada.transport._connections["bob"].peer_names == {"bob"}
     assert bob.transport._connections["ada"].peer_names == {"ada"}
 
@@ -61,8 +61,8 @@ def test_large_messages_arrive_whole_both_ways_at_once(certified):
     assert turn_until(lambda: connected(ada, bob), ada, bob)
     entries = [random.Random(seed).randbytes(4_000_000) for seed in range(3)]
     for entry in entries:
-        ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry]})
-        bob.transport.send(Node("ada"), {"type": "propose", "entries": [entry]})
+        ada.transport.send(Node("bob"), {"type": "propose", "entries": [entry], "cluster": ""})
+        bob.transport.send(Node("ada"), {"type": "propose", "entries": [entry], "cluster": ""})
     assert turn_until(lambda: len(ada.received) == len(bob.received) == 3, ada, bob)
     for end in (ada, bob):
         assert [message["entries"][0] for _, message in end.received] == entries
