@@ -53,7 +53,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome, R_co
 from croncord.state.tables.packed_table import Store
 from croncord.tls.node_certificate import NodeTls
-from croncord.upgrades.old_log import read_image
+from croncord.upgrades.old_log import ConversionFailed, read_image
 
 _log = logging.getLogger(__name__)
 
@@ -428,6 +428,10 @@ class RaftReplica:
                 self._opener.adopt(item.index, item.entry, conversion)
         except CronCordError as error:
             self._fail(error)
+            return
+        except Exception as error:  # noqa: BLE001 - the node would otherwise wait forever
+            _log.exception("could not use the converted data")
+            self._fail(ConversionFailed(repr(error)))
             return
         if conversion is not None:
             _log.info("converted the data of an earlier release at Raft entry %d", item.index)
