@@ -21,4 +21,3 @@ class HostReply(msgspec.Struct, frozen=True, kw_only=True):
     data: bytes = b""
     error: str = ""
     """Why there is no reply."""
-    is_too_old: bool = False

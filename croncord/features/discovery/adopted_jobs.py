@@ -243,7 +243,7 @@ def _held_fields(now: JobSpec, wanted: JobSpec, entry: Entry) -> tuple[str, ...]
 def _merged_variables(now: JobSpec, wanted: JobSpec, settings: dict[str, str]) -> dict[str, str]:
     """Apply the host's changes to edited variables. `settings` are those at the adoption.
 
-    The copies of the host's variables that 0.5.0 made are dropped, unless one was edited.
+    A stored job can have copies of the host's variables. They are dropped, unless one was edited.
     """
     merged = dict(now.environment)
     copied = copied_variables(now)

@@ -135,6 +135,7 @@ class AdoptionPlan:
         item.version = draft.fingerprint
         item.differences = [*draft.differences]
         item.notes = [*draft.notes]
+        # A host of release 0.7.0 repeats the differences among its warnings.
         repeated = {it.text for it in draft.differences}
         item.warnings = [it for it in draft.warnings if it not in repeated]
         if claim := self._imported.false_claims.get((node, owned.entry.id)):
@@ -251,7 +252,7 @@ class AdoptionPlan:
         item = it.item
         obstacle = adopted_jobs.why_not_autonomous(self._state, it.spec)
         known = ADOPTIONS.of(self._state).get(it.job.id) if it.job else None
-        # A job that was adopted at feature level 6 has the value that its user left.
+        # A job with a current baseline has the value that its user left.
         is_new = not known or not (
             known.is_owned or (known.entry.baseline or Baseline()).is_current
         )

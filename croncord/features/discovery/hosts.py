@@ -9,7 +9,7 @@ import msgspec
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.node_model import Node
-from croncord.errors import CronCordError, NotFound, Unreachable, Unsupported
+from croncord.errors import CronCordError, Unreachable
 from croncord.features.discovery.host_process import CHANGE_SECONDS, HostProcess
 from croncord.features.discovery.messages import Inventory, Move, Order, Result, Results, Scan
 from croncord.protocol.host_requests import NODES_MAX, READ_SECONDS, HostReply, HostRequest
@@ -20,7 +20,7 @@ _TRANSIT_SECONDS: Final = 1.0
 
 
 class NoReply(NamedTuple):
-    status: Literal["down", "too_old", "unreachable"]
+    status: Literal["down", "unreachable"]
     reason: str
 
 
@@ -87,8 +87,6 @@ class Hosts:
         if peer is not None and peer.http and services.peers is not None:
             try:
                 return await services.peers.read_hosts(peer.http, request)
-            except NotFound:
-                failure = _too_old(member)
             except CronCordError as error:
                 failure = HostReply(error=error.message)
         return [failure] * len(request.nodes)
@@ -99,8 +97,6 @@ class Hosts:
         async def read(node: str) -> HostReply:
             try:
                 return HostReply(data=await self._ask_nearby(node, request.data, is_change=False))
-            except Unsupported:
-                return _too_old(node)
             except CronCordError as error:
                 return HostReply(error=error.message)
 
@@ -117,15 +113,9 @@ class Hosts:
         return await worker.ask_host(data, is_change=is_change, seconds=seconds)
 
 
-def _too_old(node: str) -> HostReply:
-    return HostReply(
-        error=f"the release on {node} cannot list entries; upgrade it", is_too_old=True
-    )
-
-
 def _inventory(reply: HostReply) -> Inventory | NoReply:
     if reply.error:
-        return NoReply("too_old" if reply.is_too_old else "unreachable", reply.error)
+        return NoReply("unreachable", reply.error)
     try:
         return _decoded(reply.data, Inventory)
     except Unreachable as error:

@@ -18,7 +18,7 @@ SCRIPT_OF_IMPORT: Final = "script_of_import"
 """In a draft's `origin.imported`: the digest of the script that an import gives the same line."""
 EARLIER_SCRIPT: Final = "earlier_script"
 EARLIER_SCRIPT_OF_IMPORT: Final = "earlier_script_of_import"
-"""Likewise: the scripts that releases up to 0.6.0 gave the line, where they differ."""
+"""Likewise: the scripts that a stored job of the line can have instead, where they differ."""
 TRANSLATED: Final[tuple[str, ...]] = (
     *("script", "user", "environment", "working_directory"),
     *("limits", "umask", "nice", "ionice", "exit_codes"),
@@ -95,13 +95,6 @@ class Difference(Message, frozen=True, kw_only=True):
     text: Text
 
 
-_UNKNOWN: Final = Difference(
-    kind="old-node",
-    text="the node runs release 0.5.0, which does not check whether the job gets the entry's "
-    "variables, limits and email; upgrade the node first",
-)
-
-
 class Draft(Message, frozen=True, kw_only=True):
     """The job that an entry is equivalent to."""
 
@@ -110,8 +103,8 @@ class Draft(Message, frozen=True, kw_only=True):
     fingerprint: Digest
     notes: Texts = ()
     warnings: Texts = ()
-    differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)] = (_UNKNOWN,)
-    """Only release 0.5.0 omits the field."""
+    differences: Annotated[tuple[Difference, ...], msgspec.Meta(max_length=20)]
+    """Has no default, because a member of release 0.7.0 needs the field even if it is empty."""
     mail_to: Text = ""
     """The recipients of cron's email; empty if it sends none."""
     mail_about: MailAbout = "output"
@@ -131,7 +124,7 @@ class Inventory(Message, frozen=True, kw_only=True):
     released: tuple[JobId, ...] = ()
     """The jobs whose entries the host has restored."""
     receipts: tuple[JobId, ...] = ()
-    """The same with interrupted releases. The node skips their runs, unlike release 0.5.0."""
+    """The same with interrupted releases. The node skips their runs."""
     drafts: tuple[Draft, ...] = ()
 
 
@@ -164,8 +157,8 @@ class Order(Message, frozen=True, kw_only=True):
 
 
 class Request(Message, frozen=True, kw_only=True):
-    level: int = 5
-    """The cluster's feature level. Release 0.5.0 omits it."""
+    level: int = 0
+    """The cluster's feature level, set on sending. A host of release 0.7.0 drafts jobs for it."""
 
 
 class Scan(Request, frozen=True, kw_only=True, tag=True):

@@ -55,7 +55,7 @@ class DiscoveredNode(View, frozen=True, kw_only=True):
     """Whether a node's entries are known. Only with the status `ok` are they complete."""
 
     node: str
-    status: Literal["ok", "partial", "off", "down", "too_old", "unreachable"]
+    status: Literal["ok", "partial", "off", "down", "unreachable"]
     problems: list[str]
     """What is missing, and why."""
     read_only: str
@@ -133,7 +133,7 @@ class UpdateRequest(ChangedJobs, frozen=True, kw_only=True):
     """The adopted jobs to update. Give either `jobs` or `all`."""
 
     all: bool = False
-    """The jobs with a reported change, and those that were adopted before feature level 6."""
+    """The jobs with a reported change, and those that an earlier release adopted."""
     entry: Annotated[str, msgspec.Meta(max_length=160)] = ""
     """For a single job, the ID of the line that it takes over. The default is the most similar."""
     accept: Annotated[tuple[Label, ...], msgspec.Meta(max_length=100)] = ()
@@ -141,7 +141,7 @@ class UpdateRequest(ChangedJobs, frozen=True, kw_only=True):
 
 
 class OutdatedJobs(View, frozen=True, kw_only=True):
-    """The jobs that were adopted before feature level 6, and not updated since."""
+    """The jobs that an earlier release adopted, and that need an update."""
 
     items: list[str]
     not_autonomous: list[str]

@@ -156,7 +156,7 @@ class ImportedJobs:
             yield from (job for job in jobs if job.id not in taken)
 
     def _of_crontab(self, node: str, entry: Entry) -> Iterator[dict[str, list[Job]]]:
-        # Imports of pasted text, and those of release 0.1.0, may not name their host.
+        # A stored origin can lack the host, as after an import of pasted text.
         for source in (f"{entry.place} on {node}", entry.place, entry.file):
             if source in self._by_source:
                 yield self._by_source[source]

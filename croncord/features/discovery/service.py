@@ -1,8 +1,4 @@
-"""Lists the entries of the nodes, and starts adoptions and releases. Only for admins.
-
-During an upgrade, the list covers the nodes that run 0.5.0 or later. An adoption that an upgrade
-interrupts either finishes, or fails and leaves the entry to its host.
-"""
+"""Lists the entries of the nodes, and starts adoptions and releases. Only for admins."""
 
 import asyncio
 import secrets
@@ -33,7 +29,6 @@ from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.state.adoptions.commands import ChangeAdoptions
 from croncord.state.adoptions.table import ADOPTIONS, Adoption
-from croncord.state.cluster.feature_level import check_level
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
 
@@ -76,7 +71,7 @@ class DiscoveryService:
     async def adopt(self, caller: Caller, given: ops.EntryAdoption) -> ops.PlannedMoves:
         caller.require("admin")
         body = given.body
-        state = await self._read_for_move()
+        state = await self._client.read()
         _require_one(ids=body.ids, node=body.node)
         ids = ids_by_node(body.ids)
         scans = {name: Scan(drafts=tuple(it)) for name, it in ids.items()}
@@ -100,7 +95,7 @@ class DiscoveryService:
     async def release(self, caller: Caller, given: ops.EntryRelease) -> ops.PlannedMoves:
         caller.require("admin")
         body = given.body
-        state = await self._read_for_move()
+        state = await self._client.read()
         _require_one(ids=body.ids, job=body.job, node=body.node)
         of_job = _adoption_of_job(state, caller, body.job) if body.job else None
         ids = ids_by_node(body.ids)
@@ -139,7 +134,7 @@ class DiscoveryService:
     async def update(self, caller: Caller, given: ops.JobsUpdate) -> ops.PlannedMoves:
         caller.require("admin")
         body = given.body
-        state = await self._read_for_move("keep")
+        state = await self._client.read()
         _require_one(jobs=body.jobs, all=body.all)
         if body.entry and len(body.jobs) != 1:
             raise Invalid([FieldError("entry", "needs exactly one job")])
@@ -183,7 +178,7 @@ class DiscoveryService:
         self, caller: Caller, choice: Literal["keep", "pause"], body: ops.ChangedJobs
     ) -> ops.PlannedMoves:
         caller.require("admin")
-        state = await self._read_for_move(choice)
+        state = await self._client.read()
         found = await self._items(state, _adoptions_of(state, caller, body.jobs))
         now = self._client.now()
         request = secrets.token_hex(8)
@@ -250,13 +245,6 @@ class DiscoveryService:
             is_finished=not any(it.is_moving for it in found),
             items=[_status(state, it) async for it in paced(found)],
         )
-
-    async def _read_for_move(
-        self, action: Literal["release", "keep", "pause"] = "release"
-    ) -> ClusterState:
-        state = await self._client.read()
-        check_level(state, ChangeAdoptions(at=self._client.now(), changes=(), action=action))
-        return state
 
     async def _read(self, state: ClusterState, scans: dict[str, Scan]) -> dict[str, Reading]:
         nodes = defaultdict(list)

@@ -230,10 +230,14 @@ class NodeHandover:
         if found is None:
             return adoption
         alert = alert_text(adoption, job, found, lacks_all=lacks_all)
-        adoption = replace(adoption, missing=what_is_missing(found, lacks_all=lacks_all))
-        entry = replace(adoption.entry, baseline=found.baseline)
-        adoption = replace(adoption, entry=entry, is_changed=bool(alert))
-        return replace(adoption, has_conflict=bool(alert), alert=alert)
+        return replace(
+            adoption,
+            entry=replace(adoption.entry, baseline=found.baseline),
+            missing=what_is_missing(found, lacks_all=lacks_all),
+            is_changed=bool(alert),
+            has_conflict=bool(alert),
+            alert=alert,
+        )
 
 
 class Handovers:
@@ -303,11 +307,11 @@ class AbandonedEntries:
                 self._searched.add(key)
 
     async def _search(self, node: Node) -> bool:
-        """Return whether the node has replied, or never will."""
+        """Return whether the node has replied."""
         services = self._services
         reply = (await services.get(Hosts).scan([node], Scan(is_brief=True)))[node.name]
         if not isinstance(reply, Inventory):
-            return reply.status == "too_old"
+            return False
         await services.replica.barrier()
         at = services.state_client.now()
         by = f"node:{services.name}"

@@ -104,7 +104,6 @@ def alert_text(adoption: Adoption, job: Job, found: Comparison, *, lacks_all: bo
     texts = [it.text[:300] for it in found.open]
     if texts[_SHOWN_MAX:]:
         texts[_SHOWN_MAX:] = [f"and {len(texts) - _SHOWN_MAX:,} more"]
-    advice = "Remove that line or pause the job"
     if found.is_gone:
         advice = "Restore the marked entry, or use `croncord discover keep`, `pause` or `release`"
     else:
@@ -116,7 +115,7 @@ def alert_text(adoption: Adoption, job: Job, found: Comparison, *, lacks_all: bo
 
 
 def is_outdated(adoption: Adoption) -> bool:
-    """Whether the job was made below feature level 6, and no user has chosen to keep it."""
+    """Whether the job was adopted without a current baseline, and no user has chosen to keep it."""
     baseline = adoption.entry.baseline or Baseline()
     return adoption.phase == "adopted" and not baseline.is_current and not baseline.kept
 
@@ -265,7 +264,7 @@ def _settings(entry: Entry) -> dict[str, str]:
 def _settings_of_job(spec: JobSpec, entry: Entry) -> dict[str, str]:
     """Reconstruct the settings at an adoption that stored none. Unknown ones count as unchanged.
 
-    Changes from before the upgrade to 0.6.0 are therefore reported too. The exceptions are cron's
+    Changes from before the first comparison are therefore reported too. The exceptions are cron's
     own variables such as `MAILTO`, the variables of a job whose own were edited, a timer's settings
     other than its schedule, and a similar line beside the disabled one.
     """

@@ -16,7 +16,7 @@ _NAMES_MAX: Final = 20
 async def _outdated(client: Transport) -> list[HealthCheck]:
     try:
         found = (await client.call(LIST_OUTDATED_JOBS, ReadInput(stale="allow"))).value
-    except CronCordError:  # no permission, an older release, or a problem that other checks report
+    except CronCordError:  # no permission, or a problem that other checks report
         return []
     checks = []
     if names := found.unconfirmed_code:

@@ -29,7 +29,7 @@ _CAPABILITIES: Final = {
     32: "CAP_MAC_OVERRIDE",
     33: "CAP_MAC_ADMIN",
 }
-"""Those that the Ansible role dropped by default up to release 0.6.0."""
+"""Those that a unit from an older Ansible role drops by default."""
 _REGAIN_CAPABILITIES: Final = (
     "if the line needs them, first run the Ansible playbook `site` with "
     "`croncord_dropped_capabilities: []`, or remove CapabilityBoundingSet from the node's unit "

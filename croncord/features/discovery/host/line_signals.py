@@ -90,7 +90,7 @@ class LineSignals:
         return replace(spec, script=_script(taken or command, line))
 
     def earlier_script(self, line: CronEntry) -> str:
-        """Return the script that 0.6.0 wrote, in which a pipe had the result of its last program."""
+        """Return the script that a stored job can have, in which a pipe has the result of its last program."""
         if line.shell.rpartition("/")[2] not in SHELLS:
             return plain_script(line.command, line.stdin, line.shell)
         guarded = self._guarded(line, in_pipe=False)

@@ -121,10 +121,7 @@ def _drafts(found: Iterable[Found]) -> Iterable[Draft]:
                 spec=it.spec,
                 fingerprint=fingerprint(it),
                 notes=_limited([*map(masked, it.notes)]),
-                # A member of release 0.5.0 shows only the warnings.
-                warnings=_limited(
-                    [*(masked(d.text) for d in it.differences), *map(masked, it.warnings)]
-                ),
+                warnings=_limited([*map(masked, it.warnings)]),
                 differences=tuple(replace(d, text=masked(d.text)) for d in it.differences),
                 mail_to=it.mail_to,
                 mail_about=it.mail_about,

@@ -62,7 +62,7 @@ class TimerHost:
 
 class TimerJob:
     def __init__(self, host: TimerHost, units: TimerUnits, *, would_start_timer: bool) -> None:
-        """With `would_start_timer`, release 0.5.0 has adopted a timer that its service wants."""
+        """`would_start_timer`: the timer is already adopted, although its service wants it."""
         machine = host.machine
         self._host = host
         self._units = units
@@ -161,7 +161,7 @@ class TimerJob:
             yield Difference(kind="cron-fallback", text=text)
         is_root = units.of_service("User")[-1:] in ([], ["root"])
         if not self._starts_service and not is_root and units.of_service("EnvironmentFile"):
-            text = "until all nodes are upgraded, the job reads EnvironmentFile as its own user"
+            text = "the job reads EnvironmentFile as its own user"
             yield Difference(kind="environment", text=text)
 
 

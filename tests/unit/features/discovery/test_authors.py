@@ -94,7 +94,7 @@ async def named_by_doctor(host):
 
 
 async def take_root_without_confirmation(host):
-    """Save the job as an update of release 0.6.0 did."""
+    """Save the job as an earlier release could store it."""
     give_to_root(host)
     job = host.backend.state.job_named(JOB)
     imported = job.spec.origin.imported | {"user": digest_of("root")}

@@ -2,7 +2,6 @@
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.runs.lifecycle import RunState
 from croncord.features.discovery.host.machine import Machine
 from croncord.operations import ReadInput
@@ -40,25 +39,21 @@ def states(host):
 
 
 @pytest.mark.parametrize(
-    ("schedule", "level", "text", "is_autonomous"),
+    ("schedule", "text", "is_autonomous"),
     [
-        ("@daily", LEVEL, "the job is autonomous", True),
-        ("@daily", 5, "need cluster feature level 6", False),
-        ("@reboot", LEVEL, "after a boot needs the cluster", False),
+        ("@daily", "the job is autonomous", True),
+        ("@reboot", "after a boot needs the cluster", False),
     ],
 )
 async def test_the_preview_says_whether_the_job_needs_the_cluster(
-    host, schedule, level, text, is_autonomous
+    host, schedule, text, is_autonomous
 ):
     host.write(f"{schedule} root ifup eth0\n")
-    host.backend.state.level = level
     [item] = (await host.adopt(accept=("network",))).items
     await host.settle()
     assert text in " ".join([*item.notes, *item.warnings])
     assert (job(host).spec.autonomous, "network" not in item.kinds) == (is_autonomous,) * 2
     assert await named_by_doctor(host) == []
-    host.backend.state.level = LEVEL
-    assert bool(await named_by_doctor(host)) == (level == 5)
 
 
 async def test_the_preview_names_a_run_limit():

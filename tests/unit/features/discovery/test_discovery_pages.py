@@ -168,9 +168,11 @@ async def test_incomplete_list_does_not_look_empty(hosts, page_client, reply, sa
     assert said in words(await read(page_client, "/discover/adopt?all=1"))
 
 
-async def test_old_nodes_share_a_cause_and_read_only_nodes_offer_no_action(hosts, page_client):
-    hosts.replies = {it: NoReply("too_old", f"the release on {it} is old") for it in ("n1", "n2")}
-    assert "n1 , n2 The release on the node is old." in words(await read(page_client, "/discover"))
+async def test_unreachable_nodes_share_a_cause_and_read_only_nodes_offer_no_action(
+    hosts, page_client
+):
+    hosts.replies = {it: NoReply("unreachable", f"the scan on {it} failed") for it in ("n1", "n2")}
+    assert "n1 , n2 The scan on the node failed." in words(await read(page_client, "/discover"))
     hosts.replies = {"n1": {"read_only": "the node runs as ada"}}
     hosts.add("n1", "report")
     await page_client.get("/discover?refresh=true")

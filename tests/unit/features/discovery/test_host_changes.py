@@ -1,22 +1,28 @@
 """Changes on a host after an adoption, and keeping, updating or pausing the job."""
 
+from contextlib import contextmanager, nullcontext
+
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL
-from croncord.errors import Conflict, Unreachable
+from croncord.domain.model import Misfire
+from croncord.errors import Unreachable
+from croncord.features.discovery import adopted_jobs
 from croncord.features.discovery import operations as ops
-from croncord.features.discovery.host import crontabs, files
+from croncord.features.discovery.host import crontabs, files, missed_times, timers
 from croncord.features.discovery.host.cron_daemon import CronDaemon
+from croncord.features.discovery.host.line_environment import LineEnvironment
 from croncord.features.discovery.host.machine import Machine
+from croncord.features.discovery.host.timer_jobs import TimerJob
 from croncord.features.discovery.hosts import Hosts
-from croncord.features.imports.crontab.pam.settings import PamSettings
+from croncord.features.imports.crontab.pam.settings import PamSettings, with_pam
 from croncord.features.imports.systemd.service_job import starting_fields
 from croncord.operations import ReadInput
 from croncord.operations.jobs import JobQuery
 from croncord.operations.problems import ProblemsQuery
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.problems.service import ProblemService
+from croncord.state.adoptions.table import ADOPTIONS
 from tests.support.backend.cron_host import FILE, cron_host
 from tests.support.backend.services import ADMIN
 from tests.support.system.fake_systemd import FakeSystemd
@@ -47,14 +53,35 @@ def pam(monkeypatch):
     return found
 
 
-async def adopt(host, text=HEAD + LINE, level=LEVEL):
-    """Adopt the first entry, and return the file."""
+@contextmanager
+def as_an_earlier_release():
+    """Draft a line with copies of its host's variables, and a timer with its service translated."""
+
+    def copy_variables(self, spec, _found, item, line):
+        return with_pam(replace(spec, environment=self._variables(line)), line, item.pam)
+
+    def translate(host, units, **_):
+        return TimerJob(host, units, would_start_timer=True)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LineEnvironment, "apply", copy_variables)
+        patch.setattr(timers, "TimerJob", translate)
+        patch.setattr(missed_times, "_IF_HOST_WAS_UP", Misfire())
+        patch.setattr(adopted_jobs, "why_not_autonomous", lambda *_: "it is too old")
+        yield
+
+
+async def adopt(host, text=HEAD + LINE, *, is_old=False):
+    """Adopt the first entry, and return the file. An old adoption is stored without a baseline."""
     host.write(text)
-    host.backend.state.level = level
-    [item] = (await host.adopt(ids=((await host.entries())[0].id,))).items
-    assert item.result == "started", item.reason
-    await host.settle()
-    host.backend.state.level = LEVEL
+    with as_an_earlier_release() if is_old else nullcontext():
+        [item] = (await host.adopt(ids=((await host.entries())[0].id,))).items
+        assert item.result == "started", item.reason
+        await host.settle()
+    if is_old:
+        [stored] = host.adoptions
+        entry = replace(stored.entry, baseline=None)
+        ADOPTIONS.of(host.backend.state)[stored.key] = replace(stored, entry=entry)
     return host.read()
 
 
@@ -116,10 +143,10 @@ CHANGES = {
 }
 
 
-@pytest.mark.parametrize("level", [5, LEVEL])
+@pytest.mark.parametrize("is_old", [True, False])
 @pytest.mark.parametrize("name", CHANGES)
-async def test_a_change_is_one_problem_until_it_is_undone(host, name, level):
-    text, (change, words) = await adopt(host, level=level), CHANGES[name]
+async def test_a_change_is_one_problem_until_it_is_undone(host, name, is_old):
+    text, (change, words) = await adopt(host, is_old=is_old), CHANGES[name]
     assert await problem(host) == ""
     host.write(change(text))
     assert "conflict" in await host.states()
@@ -165,10 +192,10 @@ async def test_a_time_zone_that_moves_no_run_is_no_change(host, monkeypatch, sch
     assert (await problem(host), alerts(host)) == ("", [])
 
 
-@pytest.mark.parametrize("level", [5, LEVEL])
-async def test_unrelated_edits_raise_nothing(host, pam, level):
+@pytest.mark.parametrize("is_old", [True, False])
+async def test_unrelated_edits_raise_nothing(host, pam, is_old):
     pam.append(PamSettings(environment={"SITE": "one", "PATH": "/opt"}))
-    text = await adopt(host, HEAD + LINE + WITH_OPTION, level)
+    text = await adopt(host, HEAD + LINE + WITH_OPTION, is_old=is_old)
     pam.append(PamSettings(environment={"SITE": "two"}))
     marked = text.splitlines(keepends=True)[2]
     for edited in (
@@ -345,19 +372,14 @@ async def test_a_job_whose_line_is_gone_can_be_released(host):
 @pytest.mark.parametrize("name", ["variable", "new variable", "removed variable", "new release"])
 async def test_a_change_from_before_the_upgrade_is_noticed(host, name):
     change, words = CHANGES[name]
-    host.write(change(await adopt(host, level=5)))
-    host.backend.state.level = 5
-    assert bool(await problem(host)) == (name == "new release")
-    with pytest.raises(Conflict, match="feature level"):
-        await update(host)
-    host.backend.state.level = LEVEL
+    host.write(change(await adopt(host, is_old=True)))
     assert words in await problem(host)
 
 
 @pytest.mark.parametrize("edits", [{}, {"MINE": "x"}, {"A": "mine"}, {"SITE": "mine"}], ids=str)
 async def test_an_update_drops_the_copied_variables_and_keeps_edits(host, pam, edits):
     pam.append(PamSettings(environment={"SITE": "one"}, open_files=99, nice=5))
-    await adopt(host, level=5)
+    await adopt(host, is_old=True)
     pam.pop()
     await edit(host, environment=edits)
     before = job(host).spec
@@ -396,14 +418,14 @@ def rewrite(systemd, name, old, new):
     systemd.reload()
 
 
-@pytest.mark.parametrize("level", [5, LEVEL])
-async def test_a_changed_service_matters_only_to_a_translated_script(host, systemd, level):
-    await adopt(host, "", level)
+@pytest.mark.parametrize("is_old", [True, False])
+async def test_a_changed_service_matters_only_to_a_translated_script(host, systemd, is_old):
+    await adopt(host, "", is_old=is_old)
     assert await problem(host) == ""
     rewrite(systemd, "a.service", "/bin/true", "/bin/false")
-    assert ("its service was changed" in await problem(host)) == (level == 5)
+    assert ("its service was changed" in await problem(host)) == is_old
     item = await update(host)
-    assert item.result == ("started" if level == 5 else "unchanged"), item.reason
+    assert item.result == ("started" if is_old else "unchanged"), item.reason
     assert ("a.service" in job(host).spec.script, await problem(host)) == (True, "")
 
 
@@ -421,7 +443,7 @@ async def test_the_settings_of_a_timer_are_watched(host, systemd, new, words):
 
 
 async def test_an_edited_translation_never_becomes_a_script_of_root(host, systemd):
-    await adopt(host, "", level=5)
+    await adopt(host, "", is_old=True)
     await edit(host, script="mine\n")
     assert (await update(host)).result == "started"
     assert (job(host).spec.script, job(host).spec.user) == ("mine\n", "backup")
@@ -439,7 +461,7 @@ async def test_a_line_added_beside_the_entry_does_not_silently_replace_it(host):
 
 
 async def test_an_old_difference_does_not_hold_back_an_update(host):
-    await adopt(host, "MAILTO=dba@example.com\n0 3 * * * root report\n", level=5)
+    await adopt(host, "MAILTO=dba@example.com\n0 3 * * * root report\n", is_old=True)
     host.write("", "/usr/sbin/sendmail")
     item = await update(host, all=True)
     assert any("cron emails any output to dba@example.com" in it for it in item.warnings)

@@ -90,10 +90,3 @@ async def test_one_missing_entry_has_its_own_alert_and_no_advice_to_update(host)
     [problem] = await problems(host)
     assert problem.advice == "croncord discover keep app-backup"
     assert "update" not in problem.detail
-
-
-async def test_below_feature_level_7_each_job_has_its_event(host):
-    host.backend.state.level = 6
-    host.write("")
-    events = [it for channel, it in await messages(host) if channel == "ops"]
-    assert ["Restore its crontabs" in text(it) for it in events] == [True] * 3

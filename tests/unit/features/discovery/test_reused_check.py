@@ -174,7 +174,7 @@ async def test_file_system_that_hangs_holds_one_thread(host, monkeypatch):
     assert len(waiting) == 1
 
 
-def test_daemon_of_an_older_release_gets_the_plain_reply(tmp_path):
+def test_the_subprocess_records_its_inputs_only_on_request(tmp_path):
     command = [sys.executable, "-m", "croncord.features.discovery.host", "n1", "adopt", tmp_path]
     reply = subprocess.check_output(command, input=msgspec.msgpack.encode(PERIODIC))
     assert msgspec.msgpack.decode(reply) == msgspec.to_builtins(Inventory())

@@ -74,14 +74,18 @@ async def test_each_kind_of_difference_needs_its_confirmation(host):
     assert (await host.adopt(accept=("managed", "watchdog"))).items[0].result == "started"
 
 
-async def test_a_draft_of_release_0_5_needs_a_confirmation(host):
-    def as_old(reply):
-        plain = msgspec.msgpack.decode(msgspec.msgpack.encode(reply))
-        del plain["drafts"][0]["differences"]
-        return plain
+async def test_requests_and_drafts_have_what_release_0_7_needs(host):
+    sent, answer = [], host.answer
 
-    host.falsify = as_old
-    assert (await adopt(host, "report"))[0].kinds == {"old-node"}
+    async def noted(data, is_change):
+        sent.extend([data, reply := await answer(data, is_change)])
+        return reply
+
+    host.answer = noted
+    host.backend.state.level = 7
+    await adopt(host, "report")
+    request, reply = map(msgspec.msgpack.decode, sent[:2])
+    assert (request["level"], reply["drafts"][0]["differences"]) == (7, [])
 
 
 @pytest.mark.parametrize("above", [f"MAILTO={DBA.upper()}", ""])
@@ -139,11 +143,6 @@ async def test_with_an_empty_mailto_no_output_is_sent(mailing):
 async def test_a_channel_without_an_smtp_server_is_no_replacement(mailing):
     await set_smtp_host(mailing, "")
     assert "--smtp-host" in (await adopt(mailing, "report", f"MAILTO={DBA}"))[0].reason
-
-
-async def test_output_needs_feature_level_6(mailing):
-    mailing.backend.state.level = 5
-    assert "upgrade all nodes" in (await adopt(mailing, "report", f"MAILTO={DBA}"))[0].reason
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""The entries of /etc/anacrontab. Their kind is `script`, which release 0.5.0 can decode."""
+"""The entries of /etc/anacrontab. Their kind is `script`."""
 
 import os
 import re

@@ -218,6 +218,6 @@ def test_anacron_entries_have_their_stamps(host):
         (6, "@monthly", "report", None),
         (0, "@daily", "/etc/cron.daily/a", START),
     ]
-    assert {it.kind for it in entries} == {"script"}, "release 0.5.0 rejects a new kind"
+    assert {it.kind for it in entries} == {"script"}
     host.machine.path("/usr/sbin/anacron").unlink()
     assert host.scan().entries[0].obstacle == "anacron is not installed"

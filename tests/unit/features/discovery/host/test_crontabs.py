@@ -89,7 +89,7 @@ def test_marked_setting_is_only_a_comment(host):
 
 def test_preview_warns_of_configuration_management(host):
     host.write(APP, f"#Ansible: sync\n{LINE}")
-    assert "Ansible will write" in host.scan(drafts="all").drafts[0].warnings[0]
+    assert "Ansible will write" in host.scan(drafts="all").drafts[0].differences[0].text
 
 
 @pytest.mark.parametrize(

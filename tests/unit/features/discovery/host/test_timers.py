@@ -130,17 +130,6 @@ def test_the_job_copies_nothing_from_the_service(host):
     assert (draft.spec.environment, draft.warnings, draft.differences) == ({}, (), ())
 
 
-def test_the_service_is_translated_while_older_nodes_can_run(host):
-    host.level = 5
-    host.add(service="User=backup\nEnvironment=DB_PASSWORD=hunter22\nEnvironmentFile=/etc/a")
-    host.add("b.timer", service="PrivateTmp=yes")
-    [draft] = host.scan().drafts
-    assert (draft.spec.user, draft.spec.misfire.if_host_was_up) == ("backup", False)
-    assert "credential" in draft.warnings[-1]
-    assert [it.kind for it in draft.differences] == ["environment"]
-    assert "b.timer --without sandboxing`" in host.entry("b.timer").obstacle
-
-
 @pytest.mark.parametrize(
     ("timer", "service", "expected"),
     [
