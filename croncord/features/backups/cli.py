@@ -14,7 +14,7 @@ from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.client.http import Transport
 from croncord.domain.backup_format import BackupReader, End, Header
-from croncord.errors import ConfigError, Conflict, Invalid, Unsupported
+from croncord.errors import ConfigError, Conflict
 from croncord.features.backups.operations import BACK_UP, BackupOrder, BackupRequest
 from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.text.timestamps import iso_utc
@@ -57,11 +57,7 @@ async def take_backup(client: Transport, args: argparse.Namespace) -> None:
     order = BackupOrder(ledger=args.ledger or args.output, output=args.output, local=args.local)
     if order.output and not order.local:
         await _warn_of_missing_members(client)
-    with (
-        _explaining_old_node(),
-        _atomic_write(path, replace=args.force) as file,
-        Progress("backup") as progress,
-    ):
+    with _atomic_write(path, replace=args.force) as file, Progress("backup") as progress:
         async with client.stream(
             BACK_UP, BackupRequest(body=order), quiet_seconds=_QUIET_SECONDS
         ) as pieces:
@@ -84,19 +80,6 @@ async def take_backup(client: Transport, args: argparse.Namespace) -> None:
         return
     echo(f"{path}: {fmt.size(size)}, verified.")
     print_backup(header, reader)
-
-
-@contextlib.contextmanager
-def _explaining_old_node() -> Iterator[None]:
-    try:
-        yield
-    except Invalid as error:
-        if not any(it.field == "local" for it in error.errors):
-            raise
-        raise Unsupported(
-            "the node runs an older release, which does not support --local",
-            hint="Upgrade the node, or back up without --local while the cluster has a quorum.",
-        ) from None
 
 
 async def _warn_of_missing_members(client: Transport) -> None:

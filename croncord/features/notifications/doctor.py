@@ -15,10 +15,8 @@ from croncord.operations import ReadInput
 from croncord.text.format import count
 
 
-def _checks(channels: Reply[ops.ChannelList]) -> list[HealthCheck]:
-    if "reports_failures" not in channels.json:  # an earlier release sent the list
-        return []
-    warnings = [*_channel_warnings(channels.value), *_event_warnings(channels.value)]
+def _checks(channels: ops.ChannelList) -> list[HealthCheck]:
+    warnings = [*_channel_warnings(channels), *_event_warnings(channels)]
     return warnings or [HealthCheck("alerts", "ok", "a notification channel receives job failures")]
 
 
@@ -57,7 +55,7 @@ def _warning(message: str, advice: str) -> HealthCheck:
 
 def warn_of_alert_gaps(channels: Reply[ops.ChannelList]) -> None:
     """Print the warnings that apply to standard error."""
-    for check in _checks(channels):
+    for check in _checks(channels.value):
         if check.verdict != "ok":
             note(f"Warning: {fmt.printable(check.message)}. {check.advice}")
 
@@ -65,7 +63,7 @@ def warn_of_alert_gaps(channels: Reply[ops.ChannelList]) -> None:
 async def _alerts(client: Transport) -> list[HealthCheck]:
     """Run the checks if the token may list channels."""
     try:
-        return _checks(await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow")))
+        return _checks((await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow"))).value)
     except CronCordError:
         return []
 

@@ -108,7 +108,7 @@ def updated_smtp(body: SmtpBody, old: Smtp, seal: Callable[[str, str], tuple[byt
 def _port(body: SmtpBody, old: Smtp) -> int:
     if body.port is not msgspec.UNSET:
         return body.port
-    # Earlier releases stored 587 for every security mode. Repeating such a request changes nothing.
+    # Stored settings can have 587 with any security mode. Repeating their request changes nothing.
     if (old.host, old.security, old.port) == (body.host, body.security, 587):
         return old.port
     return DEFAULT_SMTP_PORTS[body.security]

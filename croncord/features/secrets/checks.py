@@ -112,8 +112,6 @@ class SecretChecks:
                 problem = await services.peers.check_secret(peer.http, request)
             else:
                 return _unknown(node, "no connection to the node is known yet; try again")
-        except NotFound:
-            return _unknown(node, _too_old(member))
         except CronCordError as error:
             return _unknown(node, error.message)
         if problem is not None:
@@ -207,10 +205,6 @@ async def _job_targets(state: ClusterState, secret: Secret) -> _Targets:
         elif target.every_node and not all(has_store[placement]):
             targets.partial_jobs.append(job.name)
     return targets
-
-
-def _too_old(node: str) -> str:
-    return f"the release on {node} cannot check secrets; upgrade it"
 
 
 def _unknown(node: str, detail: str) -> NodeSecretCheck:

@@ -176,18 +176,16 @@ class Sending:
         saved_at: datetime | None = None,
     ) -> None:
         """Queue a delivery result to be committed."""
-        is_unconfirmed = failure is not None and failure.is_unconfirmed
-        left = failure.left if failure else ()
         self.results[delivery.id] = DeliveryResult(
             delivery_id=delivery.id,
             at=self._clock.now(),
             error=(str(failure) or "unknown") if failure else "",
             reached=failure is None or is_rejection,
             more=delivery.notice.more,
-            left=left,
+            left=failure.left if failure else (),
             refused=receipt.refused,
             answer=receipt.answer,
-            is_unconfirmed=is_unconfirmed,
+            is_unconfirmed=failure is not None and failure.is_unconfirmed,
             is_unsent=is_unsent,
             channel_saved_at=saved_at,
         )

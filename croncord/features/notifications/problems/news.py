@@ -56,7 +56,7 @@ def has_unheard_cause(row: Reported) -> bool:
 
 
 def _is_last_unheard(causes: tuple[str, ...]) -> bool:
-    """Whether it is listed twice. Unlike a new field, that mark can be stored at feature level 6."""
+    """Whether it is listed twice, which marks a cause that was not sent yet."""
     return len(causes) > 1 and causes[-1] == causes[-2]
 
 
@@ -180,7 +180,7 @@ def _words(error: str) -> list[str]:
 
 
 def _follows_group(row: Reported, found: Finding) -> bool:
-    if is_node_alert(found.problem.key):  # release 0.6.0 stored all of them in `NODES`
+    if is_node_alert(found.problem.key):  # a stored row can have any of them in `NODES`
         return True
     if is_node_alert(row.group) and found.group == NODES:  # its node is back, or another is missing
         return _has_spread(row, found)

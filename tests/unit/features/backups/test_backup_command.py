@@ -2,9 +2,8 @@ import json
 
 import pytest
 
-from croncord.client.http import Transport
 from croncord.domain.node_model import Node
-from croncord.errors import FieldError, Invalid, NoLeader
+from croncord.errors import NoLeader
 from croncord.features.backups.operations import BackupOrder
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from tests.support.backend.services import ADMIN
@@ -63,11 +62,3 @@ def test_without_a_quorum_only_a_marked_local_backup_works(croncord, node, tmp_p
     file = str(tmp_path / "b")
     assert json.loads(croncord("cluster", "backup", "--local", "--json", file)[1])["local"]
     assert "local copy of n1" in croncord("cluster", "backup", "--local", "--force", file)[2]
-
-
-def test_a_local_backup_from_an_older_release_names_the_cause(croncord, tmp_path, monkeypatch):
-    def stream(*_args, **_options):
-        raise Invalid([FieldError("local", "unknown field")])
-
-    monkeypatch.setattr(Transport, "stream", stream)
-    assert "older release" in croncord("cluster", "backup", "--local", str(tmp_path / "b"))[2]

@@ -45,7 +45,7 @@ def test_a_week_stays_however_often_the_node_writes(directory):
 
 
 def test_the_backup_of_an_upgrade_stays_for_30_days(directory):
-    path = write(directory, 0, "level-5")
+    path = write(directory, 0, "level-7")
     for day in [0, *range(20, 31)]:
         assert path.exists()
         write(directory, day)
@@ -72,7 +72,7 @@ def test_files_of_others_and_the_last_backup_with_jobs_stay(directory):
 
 
 def test_the_size_limit_deletes_old_daily_backups_first(directory, monkeypatch):
-    size = write(directory, 0, "level-5").stat().st_size
+    size = write(directory, 0, "level-7").stat().st_size
     monkeypatch.setattr(rotation, "TOTAL_BYTES_MAX", 3.5 * size)
     for day in range(1, 5):
         write(directory, day)

@@ -6,11 +6,7 @@ OPS = "/api/v1/notifications/channels/ops"
 CHANNEL = {"kind": "alertmanager", "url": "https://ada:hunter2@alerts.example:9093"}
 
 
-async def test_an_alertmanager_channel_needs_feature_level_4(api):
-    state = api.backend.replica.state
-    state.level = 3
-    assert (await api.problem("PUT", OPS, json=CHANNEL))[0] == 409
-    state.level = 4
+async def test_an_alertmanager_channel_hides_its_password(api):
     saved = await api.ask("PUT", OPS, json=CHANNEL)
     assert (await saved.json())["shown"] == "https://alerts.example:9093/…"
     assert "hunter2" not in await saved.text()

@@ -61,13 +61,12 @@ def test_the_alert_ends_when_the_clock_is_set_back():
 
 
 @pytest.mark.parametrize(
-    ("level", "late_seconds", "was_queued", "minutes"),
-    [(4, 11, False, 1), (4, 9, False, 0), (4, 11, True, 0), (3, 11, False, 0)],
+    ("late_seconds", "was_queued", "minutes"),
+    [(11, False, 1), (9, False, 0), (11, True, 0)],
 )
-def test_a_late_start_counts_unless_the_run_was_queued(level, late_seconds, was_queued, minutes):
+def test_a_late_start_counts_unless_the_run_was_queued(late_seconds, was_queued, minutes):
     cluster = AlertCluster()
     job = cluster.add_job(schedule="@manual")
-    cluster.state.level = level
     started_at = cluster.now + timedelta(seconds=late_seconds)
     assigned_at = started_at if was_queued else cluster.now
     fields = {"trigger": Trigger.SCHEDULE, "assigned_at": assigned_at, "started_at": started_at}

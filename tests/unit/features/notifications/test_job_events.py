@@ -1,6 +1,5 @@
 """Asking for an alert turns none off, and alerts that are off or reach no channel are reported."""
 
-import dataclasses
 import json
 import re
 
@@ -42,13 +41,6 @@ def limited_token(croncord):
         "token", "create", "db", "--role", "operator", "--tag=db", "--run-as=db", "--json"
     )
     return json.loads(made[1])["token"]
-
-
-@pytest.fixture
-def earlier_release(monkeypatch):
-    """The node does not say what jobs inherit."""
-    unknown = dataclasses.replace(ops.GET_NOTIFY_DEFAULTS, route="GET /api/v1/jobs:unknown")
-    monkeypatch.setattr(ops, "GET_NOTIFY_DEFAULTS", unknown)
 
 
 @pytest.mark.parametrize(
@@ -122,19 +114,6 @@ def test_a_limited_account_starts_from_the_clusters_events(croncord, node):
     token = limited_token(croncord)
     assert croncord("job", "edit", "backup", "--add-notify-on", "late", "--token", token)[0] == 0
     assert events(node) == ("failure", "warning", "late")
-
-
-@pytest.mark.usefixtures("earlier_release")
-def test_an_earlier_release_shows_its_default_events_only_to_admins(croncord, node):
-    for name in "ab":
-        node.do(node.backend.job(name=name, tags=["db"], user="db"))
-    set_defaults(croncord, "failure", "warning")
-    assert croncord("job", "edit", "a", "--add-notify-on", "output")[::2] == (0, "")
-    assert events(node, "a") == ("failure", "warning", "output")
-    token = limited_token(croncord)
-    err = croncord("job", "edit", "b", "--add-notify-on", "output", "--token", token)[2]
-    assert "assumes that they are failure, recovery" in err
-    assert events(node, "b") == (*DEFAULT_KINDS, "output")
 
 
 def test_a_job_file_keeps_its_events_and_gets_a_warning(croncord, node, tmp_path):
@@ -401,15 +380,6 @@ def test_a_job_follows_the_defaults_again_without_its_own_channel(croncord, node
     status, out, _ = croncord("job", "edit", "own", "--remove-notify-channel", "dba")
     assert (status, channels(node.backend, "own")) == (0, [()])
     assert "the routed or default channels, instead of dba" in out
-
-
-@pytest.mark.usefixtures("earlier_release")
-def test_an_earlier_release_shows_its_routing_only_to_admins(croncord, node):
-    node.do(route(node.backend))
-    add = ("job", "edit", "dump", "--add-notify-channel", "pager")
-    assert "replaces them" in croncord(*add, "--dry-run", "--token", limited_token(croncord))[2]
-    assert croncord(*add)[0] == 0
-    assert channels(node.backend, "dump") == [("dba", "pager")]
 
 
 async def test_the_bulk_api_starts_from_the_channels_of_each_job(backend):

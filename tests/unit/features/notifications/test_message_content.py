@@ -131,7 +131,7 @@ RUNBOOK = "https://wiki.example/0f8fad5bd9cb469fa16570867728950e"
         (LINE, RUNBOOK, RUNBOOK),
         ("", f"From {RUNBOOK}", f"From {RUNBOOK}"),
     ],
-    ids=["imported", "edited", "older line", "release 0.1.0", "replaced", "not imported"],
+    ids=["imported", "edited", "older line", "no stored origin", "replaced", "not imported"],
 )
 async def test_an_alert_masks_credentials_of_a_crontab_line(backend, line, description, expected):
     origin = {"crontab": "app on n1", "line": line} if line else {}

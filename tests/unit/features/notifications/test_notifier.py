@@ -198,18 +198,14 @@ async def test_a_rejected_notification_delays_no_other(harness):
     assert (left.notice.job, left.attempts[0].error) == ("odd", "answered 400")
 
 
-@pytest.mark.parametrize(("level", "calls"), [(1, 1), (2, 2)])
-async def test_remaining_recipients_are_notified_later_once_that_can_be_committed(
-    harness, level, calls
-):
-    harness.state.level = level
+async def test_remaining_recipients_are_notified_later(harness):
     harness.join("n1", leads=True)
     harness.sink.fault = lambda delivery: None if delivery.left else PARTLY
     await harness.fails()
     await harness.passes(20)
-    assert harness.sink.calls == calls, "nobody gets it twice"
+    assert harness.sink.calls == 2, "nobody gets it twice"
     (done,) = harness.state.delivered.values()
-    assert done.detail == ("rejected for gone@example.com: 550" if level > 1 else "")
+    assert done.detail == "rejected for gone@example.com: 550"
 
 
 async def test_a_slow_channel_keeps_no_other_back(harness):

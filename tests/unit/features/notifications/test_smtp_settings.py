@@ -41,7 +41,7 @@ async def test_client_secret_is_encrypted_kept_and_never_shown(api, caplog):
     shown = await save(api, OAUTH)
     assert shown["oauth"] == CLIENT | {"scope": MICROSOFT_SMTP_SCOPE}
     assert not shown.pop("has_password")
-    await save(api, shown)  # as the CLI of earlier releases does
+    await save(api, shown)
     assert stored_secrets(api.backend) == {SMTP_SEAL: SECRET}
     audit = await (await api.ask("GET", "/api/v1/audit")).text()
     assert f"SMTP OAuth client app at {CLIENT['token_url']}" in audit
@@ -93,18 +93,12 @@ async def test_token_url_must_be_an_allowed_host(api, monkeypatch):
     assert await wrong_fields(api, OAUTH) == ["smtp.oauth.token_url"]
 
 
-async def test_oauth_needs_feature_level_4(api):
-    api.backend.replica.state.level = 3
-    assert (await api.ask("PUT", SETTINGS, json={"smtp": OAUTH})).status == 409
-    await save(api, MAILBOX | {"password": SECRET})
-
-
 async def test_default_port_follows_the_security_mode(api):
     for security, port in (("starttls", 587), ("tls", 465), ("none", 587)):
         assert (await save(api, RELAY | {"security": security}))["port"] == port
 
 
-async def test_request_without_a_port_keeps_the_default_of_earlier_releases(api):
+async def test_request_without_a_port_keeps_a_stored_587(api):
     await save(api, RELAY | {"security": "none", "port": 587})
     assert (await save(api, RELAY | {"security": "none"}))["port"] == 587
 

@@ -5,7 +5,7 @@ import asyncio
 import msgspec
 import pytest
 
-from croncord.errors import NotFound, Unreachable
+from croncord.errors import Unreachable
 from croncord.features.secrets import checks
 from croncord.features.secrets.operations import SecretCheck, SecretCheckBody, SecretDefinition
 from croncord.node.vault import SecretVault
@@ -31,10 +31,10 @@ class Members:
         if request.node in self.errors:
             raise self.errors[request.node]
 
-    def add_worker(self, name, level=4, **fields):
+    def add_worker(self, name, **fields):
         backend = self.backend
         backend.replica.state.nodes[name] = node(
-            name, role="worker", level=level, capabilities=("vault",), **fields
+            name, role="worker", capabilities=("vault",), **fields
         )
         own = msgspec.structs.replace(vitals(name, backend.clock.now()), member="n2")
         backend.node_reports += (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
@@ -89,7 +89,7 @@ async def test_setting_a_reference_names_the_jobs_that_lose_nodes(
     assert (await backend.secrets.put(ADMIN, definition)).warning == warning
 
 
-@pytest.mark.parametrize("error", [None, Unreachable("no route"), NotFound("older release")])
+@pytest.mark.parametrize("error", [None, Unreachable("no route")])
 async def test_node_without_a_result_fails_the_check(members, error):
     members.add_worker("w1")
     members.add_worker("w2", up=error is not None)
@@ -97,18 +97,12 @@ async def test_node_without_a_result_fails_the_check(members, error):
     assert await members.check() == (False, {"w1": "ok", "w2": "unknown"})
 
 
-async def test_stored_secret_fails_with_another_key_and_is_unknown_on_an_old_worker(
-    members, backend
-):
-    members.add_worker("w1", level=3)
+async def test_stored_secret_fails_with_another_key(members, backend):
     await backend.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "hunter2"}))
     backend.services.vault = SecretVault(b"another cluster secret")
     backend.services.secret_stores = backend.services.workers = object()
     report = await backend.secrets.check(ADMIN, SecretCheck(secret="DB"))
-    assert [(it.node, it.status) for it in report.nodes[:2]] == [
-        ("n1", "failed"),
-        ("w1", "unknown"),
-    ]
+    assert (report.nodes[0].node, report.nodes[0].status) == ("n1", "failed")
 
 
 async def test_thousand_workers_are_asked_once_and_few_at_a_time(members):

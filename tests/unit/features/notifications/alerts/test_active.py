@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.features.notifications.alerts import active
@@ -14,14 +13,12 @@ from tests.support.backend.planner import planner_backend
 from tests.support.state.alert_cluster import AlertCluster
 
 FAILED, LATE = "CronCordJobFailed", "CronCordJobLate"
-LEVELS = range(4, LEVEL + 1)
 OTHER_WORK = {"environment": {"CUSTOMER": "one"}}
 
 
 class Cluster(AlertCluster):
-    def __init__(self, level=LEVEL, schedule="@yearly", **fields):
+    def __init__(self, schedule="@yearly", **fields):
         super().__init__()
-        self.state.level = level
         self.job_id = self.add_job("job", schedule, **fields).id
         self.source = active.ActiveAlerts(ProblemList())
 
@@ -46,7 +43,6 @@ class Cluster(AlertCluster):
         return sorted(name for name, it in self.alerts().items() if it.may_start)
 
 
-@pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize(
     ("states", "names"),
     [
@@ -60,8 +56,8 @@ class Cluster(AlertCluster):
         (["killed"], []),
     ],
 )
-def test_alerts_have_their_released_names_until_a_success(level, states, names):
-    cluster = Cluster(level)
+def test_alerts_have_their_released_names_until_a_success(states, names):
+    cluster = Cluster()
     for state in states:
         cluster.ends(state)
     assert cluster.names() == names
@@ -69,9 +65,8 @@ def test_alerts_have_their_released_names_until_a_success(level, states, names):
     assert cluster.alerts() == {}
 
 
-@pytest.mark.parametrize("level", LEVELS)
-def test_a_step_that_a_pause_has_skipped_fires_until_a_success(level):
-    cluster = Cluster(level)
+def test_a_step_that_a_pause_has_skipped_fires_until_a_success():
+    cluster = Cluster()
     cluster.ends("skipped", Reason.PAUSED, trigger=Trigger.AFTER)
     assert (cluster.kinds(), cluster.names()) == (["missed"], [LATE])
     cluster.ends("succeeded")
@@ -109,10 +104,9 @@ def test_after_failures_counts_the_same_work_and_no_missed_run_completes_it_earl
     assert cluster.names() == [LATE]
 
 
-@pytest.mark.parametrize("level", LEVELS)
 @pytest.mark.parametrize(("state", "name"), [("failed", FAILED), ("missed", LATE)])
-def test_an_acknowledged_failure_fires_without_a_gap_at_every_feature_level(level, state, name):
-    cluster = Cluster(level)
+def test_an_acknowledged_failure_fires_without_a_gap(state, name):
+    cluster = Cluster()
     cluster.acknowledge(cluster.ends(state))
     assert cluster.names() == [name]
     cluster.now += timedelta(days=2)
@@ -144,9 +138,8 @@ def test_an_acknowledged_failure_that_has_never_fired_starts_no_alert():
     assert (cluster.names(), [*cluster.alerts()]) == ([], [FAILED])
 
 
-@pytest.mark.parametrize("level", [6, LEVEL])
-def test_a_deadline_that_a_failure_explains_joins_its_alert(level):
-    cluster = Cluster(level, must_end_by="10m")
+def test_a_deadline_that_a_failure_explains_joins_its_alert():
+    cluster = Cluster(must_end_by="10m")
     cluster.ends("failed", trigger=Trigger.SCHEDULE)
     cluster.wait(12)
     assert cluster.names() == [FAILED]

@@ -10,7 +10,7 @@ from croncord.domain.notifications.text import link_to
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.external import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
-from croncord.state.heartbeats import CheckExternalRuns, RecordPing, ReportRun
+from croncord.state.heartbeats import CheckExternalRuns, RecordPing
 from croncord.state.jobs import DeleteJob
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 from tests.support.builders import NOON
@@ -190,13 +190,3 @@ async def test_the_runs_of_a_removed_ping_url_are_forgotten(harness, removal):
     await check_after(harness, 5)
     assert not harness.state.external_runs
     assert not notifications(harness)
-
-
-async def test_a_start_below_level_4_is_not_checked_and_keeps_its_duration(harness):
-    await external_job(harness, timeout_seconds=1)
-    harness.state.level = 3
-    await harness.do(ReportRun(at=NOON, job_id=JOB, address_id=URL, event="start"))
-    await harness.clock.advance(30)
-    assert not list(ping_url_checks(harness.state, harness.clock.now()))
-    harness.state.level = 4
-    assert (await ping(harness, "success")).started_at == NOON

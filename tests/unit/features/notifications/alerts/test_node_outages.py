@@ -218,17 +218,6 @@ async def test_time_without_a_quorum_does_not_count(members_restart, comes_back,
     assert cluster.kinds() == kinds
 
 
-async def test_the_alert_waits_for_feature_level_5():
-    cluster = Outages()
-    cluster.state.level = 4
-    cluster.down = {"n2"}
-    await cluster.passes(100)
-    assert cluster.kinds() == []
-    cluster.state.level = 5
-    await cluster.passes(2)
-    assert cluster.kinds() == ["node_down"]
-
-
 async def test_outdated_and_repeated_commands_change_nothing():
     cluster = Outages()
     cluster.down = {"n2"}
@@ -242,13 +231,12 @@ async def test_outdated_and_repeated_commands_change_nothing():
 
 
 @pytest.mark.parametrize(
-    ("level", "minutes", "trigger", "alerts"),
-    [(5, 1, "schedule", 1), (5, 61, "schedule", 3), (5, 1, "manual", 3), (4, 1, "schedule", 3)],
+    ("minutes", "trigger", "alerts"),
+    [(1, "schedule", 1), (61, "schedule", 3), (1, "manual", 3)],
 )
-def test_a_series_of_runs_without_a_node_causes_one_alert(level, minutes, trigger, alerts):
+def test_a_series_of_runs_without_a_node_causes_one_alert(minutes, trigger, alerts):
     cluster = AlertCluster()
     job = cluster.add_job(schedule="@manual")
-    cluster.state.level = level
     for _ in range(2):
         for _ in range(3):
             cluster.record(job, "missed", Reason.NODE_DOWN, trigger=Trigger(trigger))

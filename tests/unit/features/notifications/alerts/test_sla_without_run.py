@@ -209,19 +209,3 @@ def test_the_alert_does_not_name_a_distant_job_of_another_team():
     cluster.start(extract)
     cluster.wait(10)
     assert "extract" not in text(cluster.notifications()[0])
-
-
-def test_an_upgrade_repeats_no_alert_and_reports_no_old_deadline():
-    cluster, extract, *_ = workflow()
-    cluster.state.level = 3
-    alone = cluster.add_job("alone", "@manual", must_end_by="10m")
-    cluster.start(extract)
-    cluster.start(alone)
-    cluster.wait(20)
-    assert [(it.job, it.kind) for it in cluster.notifications()] == [("alone", "too_long")]
-    cluster.now += timedelta(days=2)
-    cluster.state.level = 4
-    cluster.wait(2)
-    cluster.complete(alone, RunState.FAILED)
-    cluster.wait(2)
-    assert cluster.kinds() == ["too_long", "failure"]

@@ -172,13 +172,6 @@ async def test_leader_changes_during_the_wait_count_as_unconfirmed_copies(harnes
     assert "the leader changed while n3 waited" in delivery.attempts[-1].error
 
 
-async def test_below_feature_level_4_unconfirmed_copies_are_not_counted(harness, server):
-    harness.state.level = 3
-    server.faults = {".": [""] * 3}
-    delivery = await deliver(harness)
-    assert (delivery.state, delivery.tries, delivery.unconfirmed) == ("delivered", 4, 0)
-
-
 async def test_slow_server_does_not_make_channels_wait_for_each_other(harness, server):
     server.may_confirm.clear()
     harness.join("n1", leads=True)

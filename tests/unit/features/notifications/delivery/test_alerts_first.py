@@ -91,10 +91,8 @@ def _queued(harness):
     harness.queued = []
 
 
-@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_failure_arrives_within_ten_seconds_behind_500_printing_runs(harness, kind, level):
-    harness.state.level = level
+async def test_a_failure_arrives_within_ten_seconds_behind_500_printing_runs(harness, kind):
     await harness.channel("ops", kind)
     service = Service(harness, kind)
     await queue(harness, "output", 500)
@@ -363,21 +361,17 @@ async def test_the_alerts_for_a_dead_channel_leave_room_for_other_channels(harne
     assert "has dropped 2 notifications" in problem(harness, "dead").detail
 
 
-@pytest.mark.parametrize("level", [6, 7])
-async def test_successes_spend_no_request_of_a_pager_without_an_incident(harness, level):
-    harness.state.level = level
+async def test_successes_spend_no_request_of_a_pager_without_an_incident(harness):
     await harness.channel("ops", "pagerduty")
     await queue(harness, "success", 450, job="job")
     await queue(harness, "output", 450, job="job")
-    assert len(harness.state.deliveries) == (900 if level == 6 else 450)
+    assert len(harness.state.deliveries) == 450
     harness.join("n1", leads=True)
     await harness.passes(1)
     assert (harness.sink.calls, len(harness.state.deliveries)) == (0, 0)
 
 
-@pytest.mark.parametrize("level", [6, 7])
-async def test_a_success_resolves_the_incident_of_a_job_without_recoveries_once(harness, level):
-    harness.state.level = level
+async def test_a_success_resolves_the_incident_of_a_job_without_recoveries_once(harness):
     await harness.channel("ops", "pagerduty")
     await harness.job("plain", notify=WITHOUT_RECOVERY)
     harness.join("n1", leads=True)

@@ -10,7 +10,6 @@ from croncord.domain.notifications.text import payload
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.scheduler.pause_ends import due_ends
 from croncord.service.problems.listing import ProblemList
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.failures.giving_up import would_give_up
 from croncord.state.jobs import PauseJob
@@ -246,22 +245,6 @@ def test_a_note_keeps_the_end_time(cluster):
     assert (known.until, known.note) == (until, "ticket 5")
 
 
-async def test_nothing_ends_below_the_rule_and_the_upgrade_decides(cluster):
-    cluster.state.level = 6
-    weekly, manual = cluster.add_job("weekly", WEEKLY), cluster.job()
-    for job in (weekly, manual):
-        await acknowledged_failure(cluster, job)
-    assert await cluster.passes(3 * DAY, step=DAY) == []
-    assert listed(cluster, weekly) == listed(cluster, manual) == []
-    assert "recovery" not in cluster.events("pager")
-    for name, node in [*cluster.state.nodes.items()]:
-        cluster.state.nodes[name] = replace(node, version="0.7.0", level=7)
-    assert cluster.do(RaiseLevel(at=cluster.now, term=cluster.term, level=7)).refusal is None
-    await cluster.report()
-    assert (listed(cluster, weekly), listed(cluster, manual)) == ([("failure", True)], [])
-    assert cluster.heard("pager")[2:] == [GIVEN_UP]
-
-
 @pytest.mark.parametrize("is_automatic", [False, True])
 async def test_a_timed_or_automatic_pause_gives_nothing_up(cluster, is_automatic):
     job = cluster.add_job("job", WEEKLY, pause_after_failures=1 if is_automatic else None)
@@ -324,21 +307,12 @@ async def test_an_acknowledgment_for_any_error_covers_the_job_until_it_succeeds(
 
 
 @pytest.mark.parametrize(
-    ("level", "error", "lasts"),
-    [
-        (7, "ERROR: lost 9 rows", True),
-        (7, "ERROR: corrupt", False),
-        (6, "ERROR: lost 9 rows", False),
-    ],
+    ("error", "lasts"), [("ERROR: lost 9 rows", True), ("ERROR: corrupt", False)]
 )
-def test_an_acknowledgment_from_feature_level_5_lasts_while_the_error_does(
-    cluster, level, error, lasts
-):
-    cluster.state.level = 5
+def test_an_acknowledgment_lasts_while_the_error_does(cluster, error, lasts):
     job = cluster.add_job("job", "0 3 1 * *")
     run = cluster.fails(job, "ERROR: lost 7 rows")
     cluster.do(AcknowledgeFailure(at=cluster.now, job_id=job.id, run_id=run.id))
-    cluster.state.level = level
     cluster.fails(job, error)
     [failure] = cluster.state.failures.of_job(job.id)
     assert (failure.acknowledgment is not None) == lasts

@@ -1,20 +1,14 @@
 """A channel that has heard of a problem hears of its end, however it ends."""
 
-from datetime import timedelta
-
 import pytest
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.cluster.feature_level import RaiseLevel
-from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.deliveries import CHANNEL_ERRORS
-from croncord.state.notifications.node_alerts import NODE_ALERTS, RaiseNodeAlert, RecoverNodes
 from croncord.state.notifications.outbox import INCIDENTS, MUTES, Mute
 from croncord.state.quiet.commands import MuteJob
-from tests.support.builders import node
 from tests.support.state.adoption_records import set_adoption
 
 CHANNELS = ("chat", "ops", "pager")
@@ -102,16 +96,14 @@ PROBLEMS = {
 
 @pytest.mark.parametrize("how", ["command", "definition"])
 @pytest.mark.parametrize("problem", PROBLEMS)
-@pytest.mark.parametrize("level", [6, 7])
-async def test_a_pager_gets_any_problem_that_began_during_a_mute(cluster, how, problem, level):
-    cluster.state.level = level
+async def test_a_pager_gets_any_problem_that_began_during_a_mute(cluster, how, problem):
     fields, begin, event = PROBLEMS[problem]
     begin(cluster, set_muted(cluster, how, True, **fields))
     await cluster.passes(5)
     assert not any(cluster.received.values())
     set_muted(cluster, how, False, **fields)
     await cluster.passes(5)
-    further = ["too_long"] if problem == "failed, then slow" and level > 6 else []
+    further = ["too_long"] if problem == "failed, then slow" else []
     assert cluster.events("pager") == cluster.events("ops") == [event, *further]
     assert cluster.heard("pager")[0].startswith("job ")
 
@@ -125,21 +117,6 @@ async def test_the_end_of_a_mute_repeats_no_alert_from_before_it(cluster, how, p
         set_muted(cluster, how, muted, **fields)
         await cluster.passes(5)
     assert cluster.events("pager") == [event]
-
-
-@pytest.mark.parametrize("problem", ["failed", "late", "conflict"])
-async def test_a_pager_gets_a_problem_that_was_muted_before_an_upgrade(cluster, problem):
-    fields, begin, event = PROBLEMS[problem]
-    cluster.state.level = 5
-    begin(cluster, set_muted(cluster, "definition", True, **fields))
-    await cluster.passes(5)
-    for name in cluster.state.nodes:
-        cluster.do(PutNode(at=cluster.now, node=node(name, level=6, version="0.6.0")))
-    assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=6)).value == 6
-    for muted in (False, True, False):
-        set_muted(cluster, "definition", muted, **fields)
-        await cluster.passes(5)
-    assert cluster.events("pager") == cluster.events("ops") == [event]
 
 
 async def test_a_job_that_is_muted_in_both_ways_alerts_when_the_second_mute_ends(cluster):
@@ -199,115 +176,8 @@ async def test_an_event_that_a_pager_never_gets_does_not_end_its_errors(cluster)
     assert "pager" in CHANNEL_ERRORS.of(cluster.state)
 
 
-async def test_an_upgrade_sends_nothing_and_the_open_problems_end_later(cluster):
-    cluster.state.level = 5
-    jobs = [cluster.job(name, expect_within_seconds=3600) for name in "abcde"]
-    for job in jobs[1:]:
-        cluster.fails(job, "")
-    cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
-    cluster.do(RaiseNodeAlert(at=cluster.now, term=1, nodes=("n3",)))
-    cluster.now += timedelta(days=9)
-    cluster.look()
-    cluster.deliver()
-    assert len(cluster.heard("chat")) == 10
-    cluster.received.clear()
-    for name in cluster.state.nodes:
-        cluster.do(PutNode(at=cluster.now, node=node(name, level=6, version="0.6.0")))
-    cluster.do(MarkNodes(at=cluster.now, term=1, down=("n3",)))
-    assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=6)).value == 6
-    await cluster.passes(60, step=10)
-    assert not any(cluster.received.values())
-
-    cluster.configure(channels=())
-    cluster.do(MarkNodes(at=cluster.now, term=1, up=("n3",)))
-    [outage] = NODE_ALERTS.of(cluster.state)
-    cluster.do(RecoverNodes(at=cluster.now, term=1, outage_id=outage))
-    for job in jobs:
-        cluster.succeeds(job)
-    await cluster.passes(5)
-    assert cluster.heard("chat") == ["node n3 came back; other problems: 5 ended"]
-    assert sorted(cluster.events("pager")) == ["node_up"] + ["recovery"] * 5
-
-
-async def upgrade(cluster, *levels):
-    for level in levels:
-        for name in cluster.state.nodes:
-            upgraded = node(name, level=level, version=f"0.{level}.0")
-            cluster.do(PutNode(at=cluster.now, node=upgraded))
-        assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=level)).value == level
-        await cluster.passes(30, step=10)
-
-
-def alerted_job(cluster, level):
-    cluster.state.level = level
-    job = cluster.job()
-    cluster.fails(job, "")
-    cluster.deliver()
-    return job
-
-
-@pytest.mark.parametrize("has_history", [True, False])
-async def test_an_upgrade_ends_the_alert_of_a_job_that_was_deleted_at_level_5(cluster, has_history):
-    job = alerted_job(cluster, 5)
-    cluster.do(DeleteJob(at=cluster.now, job_id=job.id))
-    if not has_history:
-        cluster.state.delivered.clear()
-    await upgrade(cluster, 7)
-    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery"]] * 3
-    assert cluster.received["ops"][-1].reason == "deleted"
-    assert not INCIDENTS.of(cluster.state)
-
-
-@pytest.mark.parametrize("levels", [(7,), (6, 7)])
-async def test_an_upgrade_ends_the_alert_of_a_job_that_recovered_in_a_mute(cluster, levels):
-    alerted_job(cluster, 5)
-    cluster.succeeds(cluster.job(notify=Notify(muted=True)))
-    await upgrade(cluster, *levels)
-    assert cluster.events("pager") == cluster.events("ops") == ["failure", "recovery"]
-
-
-async def test_an_upgrade_does_not_repeat_the_end_of_a_deleted_job(cluster):
-    job = alerted_job(cluster, 6)
-    await cluster.report()
-    cluster.do(DeleteJob(at=cluster.now, job_id=job.id))
-    await cluster.passes(5)
-    await upgrade(cluster, 7)
-    assert [cluster.events(it) for it in CHANNELS] == [["failure", "recovery"]] * 3
-
-
-async def test_an_upgrade_does_not_end_the_alert_of_a_job_that_still_fails(cluster):
-    alerted_job(cluster, 5)
-    await upgrade(cluster, 7)
-    assert [cluster.events(it) for it in CHANNELS] == [["failure"]] * 3
-
-
-@pytest.mark.parametrize("is_late", [False, True])
-async def test_a_recovery_counts_the_time_before_an_upgrade(cluster, is_late):
-    cluster.state.level = 5
-    job = cluster.job(expect_within_seconds=60 if is_late else None)
-    if not is_late:
-        cluster.fails(job, "")
-    began = cluster.now + timedelta(seconds=60 if is_late else 0)
-    cluster.now += timedelta(days=9)
-    cluster.look()
-    cluster.deliver()
-    for name in cluster.state.nodes:
-        cluster.do(PutNode(at=cluster.now, node=node(name, level=6, version="0.6.0")))
-    assert cluster.do(RaiseLevel(at=cluster.now, term=1, level=6)).value == 6
-    cluster.succeeds(job)
-    await cluster.report()
-    recovery = cluster.received["ops"][-1]
-    assert (recovery.kind, recovery.since) == ("recovery", began)
-
-
-@pytest.mark.parametrize(
-    ("level", "edit"), [(6, {"paused": True}), (7, {"expect_within_seconds": 86400})], ids=repr
-)
-async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(
-    cluster, level, edit
-):
-    cluster.state.level = level
-    for fields in ({}, edit, {}):
+async def test_a_job_that_is_no_longer_late_ends_its_incident_and_can_be_late_again(cluster):
+    for fields in ({}, {"expect_within_seconds": 86400}, {}):
         cluster.job(**{"expect_within_seconds": 60, **fields})
         await cluster.passes(5)
     assert cluster.events("pager") == ["late", "recovery", "late"]

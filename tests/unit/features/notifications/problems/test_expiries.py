@@ -82,13 +82,6 @@ async def test_a_channel_at_opsgenie_is_announced_in_stages_until_it_is_moved():
     assert await check(cluster) == ["the Opsgenie channel n2 got moved or deleted"]
 
 
-async def test_a_channel_at_opsgenie_is_no_problem_below_feature_level_7():
-    cluster = ProblemCluster()
-    cluster.state.level, cluster.now = 6, OPSGENIE_EXPIRY.ends_at
-    set_host(cluster, "oncall", "api.opsgenie.com")
-    assert not changes(cluster.state, [], SecurityPolicy(), cluster.now)
-
-
 async def test_a_node_without_a_report_keeps_its_problem_until_it_is_removed():
     cluster = ProblemCluster()
     assert await check(cluster, n2=expiry(CERTIFICATE, 397, 20))

@@ -161,18 +161,6 @@ async def test_the_held_results_do_not_grow_with_the_backlog(world, length):
         assert len(msgspec.msgpack.encode(LATE_REPORTS.of(world.state)[job.id])) < 70_000
 
 
-@pytest.mark.parametrize(("upgraded_at", "omitted"), [(2, "leaves out 2 of"), (4, "the 3 others")])
-async def test_results_from_before_feature_level_7_are_counted(world, upgraded_at, omitted):
-    job = world.own(notify=EVENTS)
-    world.state.level = 6
-    members_are_off(world, 6)
-    for number in range(4):
-        world.state.level = 6 if number < upgraded_at else 7
-        world.send(job, "s", number + 1, fields=[printed(f"output {number}")])
-    await world.rest()
-    assert omitted in world.last_text()
-
-
 async def test_other_results_are_masked_and_can_be_left_out(world):
     password = "Zq7hunter2Wx9Lm4"
     jobs = [world.own(it, environment={"DB_PASSWORD": password}) for it in "abcd"]

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.lateness import PAUSES_MAX
-from croncord.domain.notifications.model import Notify
+from croncord.domain.notifications.model import AlertState, Notify
 from croncord.features.notifications.alerts.missed_pings import MissedPings
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.notifier import alarms
@@ -246,13 +246,12 @@ async def test_a_job_that_is_left_to_its_host_is_not_late(cluster):
 
 @pytest.mark.parametrize("channels", [("chat",), ("chat", "pager")])
 @pytest.mark.parametrize("how", ["pause", "deletion"])
-async def test_a_pause_from_before_an_upgrade_has_ended_lateness(cluster, channels, how):
+async def test_a_stored_pause_without_its_time_has_ended_lateness(cluster, channels, how):
     cluster.configure(channels=channels)
-    cluster.state.level = 6
     await late_job(cluster, KINDS["period"])
     stop(cluster, "pause", {})
+    cluster.state.watches["id-job"] = AlertState()  # without the timer and the alert
     await cluster.passes(60, step=20)
-    cluster.state.level = 7
     cluster.received.clear()
     save(cluster, KINDS["period"], paused=True, description="edited")
     await cluster.passes(300, step=100)

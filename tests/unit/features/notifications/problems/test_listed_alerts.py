@@ -12,7 +12,6 @@ from croncord.service.problems.listing import ProblemList
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.endings import end_run
-from tests.unit.features.notifications.problems.test_missed_alerts import upgrade
 
 
 def listed(cluster, job):
@@ -110,13 +109,3 @@ def test_the_failed_rerun_of_a_skipped_step_is_owed_for_its_date(cluster):
     cluster.now += timedelta(days=1)
     cluster.succeeds(job, business_date=cluster.now.date())
     assert listed(cluster, job) == ["failed"]
-
-
-async def test_an_upgrade_lists_a_skipped_step_and_keeps_its_incident(cluster):
-    cluster.state.level = 6
-    job = cluster.job()
-    skip_step(cluster, job)
-    await cluster.passes(5)
-    upgrade(cluster)
-    await cluster.passes(5)
-    assert (listed(cluster, job), cluster.events("pager")) == (["skipped"], [])

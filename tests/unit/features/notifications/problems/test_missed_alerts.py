@@ -11,16 +11,14 @@ from croncord.domain.notifications.model import Notify
 from croncord.domain.notifications.text import payload
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.features.notifications.problems import missing_events
-from croncord.state.cluster.feature_level import RaiseLevel
-from croncord.state.cluster.nodes import MarkNodes, PutNode
+from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.jobs import DeleteJob
-from croncord.state.notifications import incidents, outbox
+from croncord.state.notifications import outbox
 from croncord.state.notifications.node_alerts import RaiseNodeAlert
 from croncord.state.notifications.outbox import ALERTED
 from croncord.state.quiet.commands import MuteJob
 from croncord.text.timestamps import iso_utc
-from tests.support.builders import node
 from tests.support.state.restores import back_up, restore
 from tests.unit.features.notifications.problems.test_ends import PROBLEMS
 
@@ -31,13 +29,6 @@ def about_jobs(cluster, channel="pager"):
 
 def mute(cluster, job, muted):
     assert cluster.do(MuteJob(at=cluster.now, job_id=job.id, muted=muted)).refusal is None
-
-
-def upgrade(cluster):
-    for name in cluster.state.nodes:
-        cluster.do(PutNode(at=cluster.now, node=node(name, level=7, version="0.7.0")))
-    assert cluster.do(RaiseLevel(at=cluster.now, term=cluster.term, level=7)).value == 7
-    cluster.received.clear()
 
 
 @pytest.mark.parametrize("kind", ["pagerduty", "opsgenie", "webhook", "command"])
@@ -328,60 +319,6 @@ async def test_missed_alerts_for_rejecting_channels_do_not_fill_the_queue(cluste
     assert len(cluster.state.deliveries) == 2 * 200 // 2 // len(cluster.state.channels)
 
 
-@pytest.mark.parametrize("level", [5, 6])
-@pytest.mark.parametrize("problem", PROBLEMS)
-async def test_an_upgrade_repeats_no_alert(cluster, problem, level):
-    fields, begin, _ = PROBLEMS[problem]
-    cluster.state.level = level
-    begin(cluster, cluster.job(**fields))
-    await cluster.passes(5)
-    assert cluster.events("pager")
-    upgrade(cluster)
-    await cluster.passes(60, step=10)
-    assert cluster.events("pager") == cluster.events("ops") == []
-
-
-@pytest.mark.parametrize("on", [(), ("failure",)])
-async def test_an_upgrade_pages_once_for_what_the_pager_never_had(cluster, on):
-    cluster.state.level = 6
-    cluster.fails(cluster.job("paged", notify=Notify(on=on)))
-    cluster.fails(cluster.job("rerouted", notify=Notify(on=on, channels=("chat",))))
-    cluster.job("rerouted", notify=Notify(on=on))
-    await cluster.passes(5)
-    assert about_jobs(cluster) == [("failure", "paged")]
-    upgrade(cluster)
-    await cluster.passes(60, step=10)
-    assert about_jobs(cluster) == [("failure", "rerouted")]
-
-
-@pytest.mark.parametrize("has_history", [True, False])
-async def test_an_upgrade_keeps_what_a_mute_has_withheld(cluster, monkeypatch, has_history):
-    if not has_history:
-        monkeypatch.setattr(incidents, "FINISHED_KEPT", 1)
-    cluster.state.level = 6
-    job = cluster.job(pause_after_failures=2)
-    cluster.fails(job, trigger=Trigger.SCHEDULE)
-    await cluster.passes(1)
-    mute(cluster, job, True)
-    cluster.fails(job, trigger=Trigger.SCHEDULE)
-    upgrade(cluster)
-    mute(cluster, job, False)
-    await cluster.passes(5)
-    assert [it.is_paused for it in cluster.received["pager"]] == [True]
-
-
-async def test_an_upgrade_pages_for_the_failure_of_a_job_that_was_only_paged_as_late(cluster):
-    cluster.state.level = 6
-    cluster.job(expect_within_seconds=60)
-    await cluster.passes(5)
-    cluster.fails(cluster.job(expect_within_seconds=60, notify=Notify(channels=("chat",))))
-    cluster.job(expect_within_seconds=60)
-    await cluster.passes(5)
-    upgrade(cluster)
-    await cluster.passes(5)
-    assert cluster.events("pager") == ["failure"]
-
-
 @pytest.mark.parametrize("styles", [("changes", "events"), ("events", "changes", "events")])
 async def test_a_channel_that_changes_to_events_gets_the_event_and_one_end(cluster, styles):
     cluster.channel("ops", "webhook", style=styles[0])
@@ -398,19 +335,6 @@ async def test_a_channel_that_changes_to_events_gets_the_event_and_one_end(clust
         ("failure", ()),
         ("recovery", ()),
     ]
-
-
-async def test_an_upgrade_repeats_no_alert_that_the_history_has_lost(cluster):
-    cluster.state.level = 6
-    cluster.fails(cluster.job(notify=Notify(on=("failure",))))
-    await cluster.passes(5)
-    busy = cluster.job("busy", notify=Notify(on=("success",), channels=("ops",)))
-    for _ in range(outbox.FINISHED_KEPT):
-        cluster.succeeds(busy)
-    cluster.deliver()
-    upgrade(cluster)
-    await cluster.passes(60, step=10)
-    assert cluster.events("pager") == []
 
 
 @pytest.mark.parametrize("old_kind", ["slack", "pagerduty"])

@@ -39,15 +39,6 @@ async def test_successes_of_other_work_do_not_reset_the_count(cluster):
     assert cluster.events("chat") == cluster.events("pager") == ["failure", "recovery"]
 
 
-async def test_an_upgrade_sends_a_held_failure_with_its_next_run(cluster):
-    cluster.state.level = 6
-    job = cluster.job(notify=THIRD)
-    assert [await fails_between_successes(cluster, job) for _ in range(4)] == [0] * 4
-    cluster.state.level = 7
-    assert await alerts(cluster) == 0
-    assert await fails_between_successes(cluster, job) == 3
-
-
 async def test_missed_runs_count_but_are_not_called_failures(cluster):
     job = cluster.job(notify=Notify(after_failures=3, on=("failure",)))
     for _ in range(4):

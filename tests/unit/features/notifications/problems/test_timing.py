@@ -151,8 +151,7 @@ async def test_a_node_alert_names_its_jobs_among_many_other_causes(cluster):
     assert await minutes_until(cluster, "can run: pinned") == 0
 
 
-async def test_the_rows_of_release_0_6_continue_with_only_what_they_held_back(cluster):
-    cluster.state.level = 6
+async def test_stored_rows_in_one_group_of_nodes_continue_with_only_what_they_held_back(cluster):
     heard, covered = pinned(cluster, "heard", "n3"), pinned(cluster, "covered", "n3")
     hidden = pinned(cluster, "hidden", "n2")
     misses(cluster, heard)

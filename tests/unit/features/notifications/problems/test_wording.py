@@ -11,7 +11,6 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.features.notifications.channels.body_template import filled
 from croncord.features.notifications.channels.context import job_facts
 from croncord.features.notifications.channels.message import whole_message
-from croncord.state.cluster.feature_level import check_level
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.notifications.node_alerts import RaiseNodeAlert
@@ -101,17 +100,6 @@ async def test_a_changed_error_is_named(cluster):
     assert [it for _, it in await cluster.passes(180, step=60)] == [
         "still open: upload failed in 2 runs"
     ]
-
-
-async def test_below_feature_level_7_a_change_is_not_named(cluster):
-    cluster.state.level = 6
-    job = cluster.job()
-    cluster.fails(job)
-    await cluster.report()
-    cluster.fails(job, FULL)
-    for command in await cluster.planned():
-        check_level(cluster.state, command)
-    assert [it for _, it in await cluster.passes(11)] == ["changed: job failed"]
 
 
 @pytest.mark.parametrize(
