@@ -2,8 +2,8 @@
 
     transaction ID -> random stamp, run IDs
 
-Every write transaction adds an entry, so the IDs are consecutive. A hole means that an older release wrote
-to the store, and a different stamp means that the store was replaced. The reader then reads all records.
+Every write transaction adds an entry, so the IDs are consecutive. A hole means that a write
+bypassed the log, and a different stamp means that the store was replaced. The reader then reads all records.
 """
 
 import os

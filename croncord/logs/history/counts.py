@@ -6,7 +6,7 @@
     m                     -> last transaction, key below which all records are counted
 
 The counts are derived data. They are valid only if the store's last transaction is the one that
-updated them. After any other write, such as by an older release, they are built again in steps.
+updated them. After any other write, they are built again in steps.
 """
 
 import zlib

@@ -13,7 +13,6 @@ from croncord.clock import Clock
 from croncord.domain.retention import stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.errors import NotFound
 from croncord.logs.history.keys import day_ids
 from croncord.logs.history.peer_sync import PeerSync
 from croncord.logs.history.run_history import RunHistoryStore
@@ -57,10 +56,7 @@ class RunHistorySync(PeerSync):
     async def _differing_ranges(self, address: str, day: str) -> list[tuple[str, str]]:
         """Return the ranges of IDs in which the other node has different records."""
         first, last = day_ids(day)
-        try:
-            theirs = await self._peers.run_history_parts(address, day)
-        except NotFound:
-            return [(first, last)]
+        theirs = await self._peers.run_history_parts(address, day)
         ours = await self._run_history.parts(day)
         groups = groupby(sorted(theirs), key=lambda prefix: theirs[prefix] != ours.get(prefix))
         differing = [list(prefixes) for differs, prefixes in groups if differs]

@@ -9,7 +9,7 @@ from typing import Final
 from croncord.clock import Clock
 from croncord.domain.runs.record import milliseconds
 from croncord.domain.totals import KEPT_DAYS
-from croncord.errors import CronCordError, NotFound, StoreError
+from croncord.errors import CronCordError, StoreError
 from croncord.logs.history.totals import TotalsStore
 from croncord.logs.history.totals_cell import DAY_MS
 from croncord.protocol.peers import Peers
@@ -100,10 +100,7 @@ class TotalsSync:
 
     async def _copy_from(self, address: str) -> bool:
         """Return False if the member is still counting its own history."""
-        try:
-            theirs = await self._peers.totals_index(address)
-        except NotFound:  # an older release; its records are counted as they are copied
-            return True
+        theirs = await self._peers.totals_index(address)
         if theirs.complete_since_ms is None:
             return False
         ours = await self._totals.index()

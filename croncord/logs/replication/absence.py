@@ -2,11 +2,10 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import CronCordError
 from croncord.logs.output.counters import can_supply
 from croncord.logs.replication.copying import PeerAccess
 from croncord.protocol.ports import Absence, LogKey
@@ -64,7 +63,7 @@ class Locator:
 
     async def _ask_unless_skipped(
         self, address: str, queries: Mapping[LogKey, Query]
-    ) -> dict[LogKey, bool | None] | None:
+    ) -> dict[LogKey, bool] | None:
         now = asyncio.get_running_loop().time
         began = now()
         if began < self._skipped_until.get(address, began):
@@ -75,9 +74,7 @@ class Locator:
             self._skipped_until[address] = now() + SKIP_SECONDS + 10 * (now() - began)
             return None
 
-    async def _ask(
-        self, address: str, queries: Mapping[LogKey, Query]
-    ) -> dict[LogKey, bool | None]:
+    async def _ask(self, address: str, queries: Mapping[LogKey, Query]) -> dict[LogKey, bool]:
         """Return the logs that a node lacks, and whether it deleted them."""
         statuses = await self._reach.peers.logs_held(address, list(queries))
         lacking = [
@@ -85,11 +82,10 @@ class Locator:
             for (key, query), held in zip(queries.items(), statuses, strict=True)
             if held is None or not held.complete or not can_supply(held.info, query.closed)
         ]
-        if lacking:
-            with suppress(NotFound):  # an older release does not give reasons
-                deleted = await self._reach.peers.logs_deleted(address, lacking)
-                return dict(zip(lacking, deleted, strict=True))
-        return dict.fromkeys(lacking)
+        if not lacking:
+            return {}
+        deleted = await self._reach.peers.logs_deleted(address, lacking)
+        return dict(zip(lacking, deleted, strict=True))
 
 
 def _reason(deleted: set[bool | None]) -> Absence:

@@ -1,7 +1,7 @@
 """Logs that this node should hold but cannot get, and the progress of their survey.
 
 Both are stored in the settings table of the log index. They therefore disappear or are rolled back
-together with the logs that they describe, and older releases ignore them.
+together with the logs that they describe.
 
 - `gap/REASON/RUN`: `Gap`
 - `gap-totals`: `Total` by reason

@@ -105,11 +105,6 @@ async def test_a_deleted_job_keeps_its_last_runs_while_it_can_be_restored(member
     assert await member.retained(*runs(200)) == runs(200)
 
 
-async def test_nothing_is_exempt_during_an_upgrade(member):
-    member.state.level = 5
-    assert await member.retained(*runs(100)) == []
-
-
 async def test_an_open_failure_and_its_upstream_run_stay_until_it_closes(member):
     new, upstream = runs(1, 2, 3, 4, 5), runs(301)[0]
     failed = replace(runs(300, state="failed")[0], flow=upstream.id)

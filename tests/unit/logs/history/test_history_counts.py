@@ -13,7 +13,7 @@ from croncord.domain import model
 from croncord.domain.retention import RetentionLimits, stored_bytes
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import BROKEN_STATES
-from croncord.errors import Invalid, NotFound, StoreError
+from croncord.errors import Invalid, StoreError
 from croncord.logs.history import run_history as history_module
 from croncord.logs.history.counts import COUNTS, ROWS, is_complete
 from croncord.logs.history.keys import day_of_id
@@ -151,7 +151,7 @@ async def test_counts_match_the_records_across_changes_and_restarts(tmp_path, se
                 await assert_matches_plain_computation(run_history, rng)
 
 
-async def test_counts_are_rebuilt_in_steps_after_an_older_release_wrote(tmp_path, monkeypatch):
+async def test_counts_are_rebuilt_in_steps_after_a_write_that_bypassed_them(tmp_path, monkeypatch):
     monkeypatch.setattr(history_module, "COUNTED_AT_ONCE", 7)
     monkeypatch.setattr(history_module, "COUNTING_PAUSE_SECONDS", 0)
     rng = random.Random(1)
@@ -227,11 +227,6 @@ class CountingPeer(OtherRunHistory):
         return runs
 
 
-class OlderPeer(CountingPeer):
-    async def run_history_parts(self, _address, _day):
-        raise NotFound("no such route")
-
-
 async def fill(run_history, peer):
     filler = RunHistorySync(
         run_history,
@@ -243,8 +238,7 @@ async def fill(run_history, peer):
     assert await filler.fill()
 
 
-@pytest.mark.parametrize(("peer_type", "most"), [(CountingPeer, 25), (OlderPeer, 1000)])
-async def test_only_the_differing_parts_of_a_day_are_fetched(tmp_path, peer_type, most):
+async def test_only_the_differing_parts_of_a_day_are_fetched(tmp_path):
     runs = [row(0, minute=n) for n in range(1000)]
     around_midnight = (900, 901)
     held = [run for n, run in enumerate(runs) if n not in (0, 500, *around_midnight)]
@@ -252,9 +246,9 @@ async def test_only_the_differing_parts_of_a_day_are_fetched(tmp_path, peer_type
         run_history_at(tmp_path / "a", held) as run_history,
         run_history_at(tmp_path / "b", runs) as other,
     ):
-        await fill(run_history, peer := peer_type(other))
+        await fill(run_history, peer := CountingPeer(other))
         assert await run_history.days() == await other.days()
-        assert peer.records <= most
+        assert peer.records <= 25
         with pytest.raises(Invalid):
             await run_history.parts("yesterday")
 

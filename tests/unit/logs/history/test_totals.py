@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import milliseconds, run_id
 from croncord.domain.totals import SampledTotal, Total
-from croncord.errors import NotFound, StoreError
+from croncord.errors import StoreError
 from croncord.logs.history import totals, totals_cell, totals_table
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.totals_sync import TotalsSync
@@ -39,8 +39,6 @@ class Members:
         return self.open[name]
 
     async def totals_index(self, name):
-        if name == "old release":
-            raise NotFound("no such route")
         return await self.open[name].totals.index()
 
     async def totals_page(self, name, last):
@@ -131,7 +129,7 @@ async def test_members_agree_after_replays_deletions_restarts_and_late_results(
         assert await counted(members.open[name], [JOBS[1].id]) == expected(of_one)
         assert members.open[name].totals.complete_since() == START
     members.pages = 0
-    assert await members.round("a", "b", "new", "old release") == {"b", "new", "old release"}
+    assert await members.round("a", "b", "new") == {"b", "new"}
     assert members.pages == 0
 
 
@@ -148,9 +146,7 @@ async def test_a_run_causes_no_write_to_the_totals(members):
         assert reading.count(totals_table.TOTALS) == 1
 
 
-async def test_history_of_an_earlier_release_is_counted_although_retention_runs(
-    members, monkeypatch
-):
+async def test_history_without_totals_is_counted_although_retention_runs(members, monkeypatch):
     monkeypatch.setattr(totals, "AT_ONCE", 7)
     history, runs = await members.start("a"), [ran(it * 100) for it in range(40)]
     history.put(runs)
@@ -162,7 +158,7 @@ async def test_history_of_an_earlier_release_is_counted_although_retention_runs(
     assert history.totals.complete_since() == START + 4 * DAY
 
 
-async def test_time_under_an_earlier_release_is_not_called_complete(members):
+async def test_time_without_the_change_log_is_not_called_complete(members):
     history = await members.start("a")
     await members.round("a")
     with history._store.write() as writing:

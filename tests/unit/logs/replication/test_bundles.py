@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.errors import NotFound
+from croncord.errors import Unreachable
 from croncord.logs.replication import bundles
 from tests.support.backend.peer_server import members
 from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, write
@@ -44,12 +44,12 @@ async def test_a_long_output_among_them_is_copied_by_itself(tmp_path):
         assert len(n1.server.asked) == 2
 
 
-async def test_a_node_of_an_older_release_gets_one_request_per_log(tmp_path):
-    async def unknown(_address, _keys):
-        raise NotFound("there is no such call")
+async def test_the_logs_of_a_failed_batch_are_fetched_one_by_one(tmp_path):
+    async def failing(_address, _keys):
+        raise Unreachable("the request timed out")
 
     async with members(tmp_path) as (n1, n2):
-        n2.peers.logs_whole = n2.peers.logs_held = unknown
+        n2.peers.logs_whole = n2.peers.logs_held = failing
         infos = await small_outputs(n1)
         n2.replicator.want(KEYS[0], ["n1", "n2"], None)
         for key, info in infos.items():

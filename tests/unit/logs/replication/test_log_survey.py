@@ -10,7 +10,6 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from croncord.errors import NotFound
 from croncord.logs.health import ALARM_TIME, LogHealth
 from croncord.logs.history.counts import ROWS
 from croncord.logs.history.keys import pack_run
@@ -187,7 +186,7 @@ async def test_an_interrupted_scan_resumes(site, monkeypatch):
     assert len(n3.checked) == 9
 
 
-async def write_as_older_release(member, runs):
+async def write_past_the_change_log(member, runs):
     with member.run_history._store.write() as writing:
         for run in runs:
             writing.put(ROWS, run.id.encode(), pack_run(run))
@@ -196,12 +195,12 @@ async def write_as_older_release(member, runs):
 @pytest.mark.parametrize("seed", range(2))
 async def test_random_histories_end_with_every_log_that_a_full_scan_would_find(site, seed):
     chance, n3, runs = random.Random(seed), site.n3, []
-    events = ["record", "older release", "restart", "survey", "survey", "save", "empty", "restore"]
+    events = ["record", "unlogged", "restart", "survey", "survey", "save", "empty", "restore"]
     directories = [site.root / "n3", site.root / "n3-ledger"]
     for event in chance.sample(events * 2, k=2 * len(events)):
         new = await site.ran(chance.randint(1, 9), on=[site.n1], days_ago=chance.randint(0, 5))
         runs += new
-        await (write_as_older_release(n3, new) if event == "older release" else n3.record(new))
+        await (write_past_the_change_log(n3, new) if event == "unlogged" else n3.record(new))
         if event == "survey":
             await n3.survey.catch_up()
         elif event in {"restart", "save", "empty", "restore"}:
@@ -329,14 +328,3 @@ async def test_a_copy_that_was_closed_before_a_late_result_is_a_source(site, out
     await site.n3.settle()
     assert (site.n3.health(), site.n3.holds(run)) == ([], True)
     assert site.n3.store.status(key_of(run)).info.sha256 == run.log.sha256
-
-
-async def test_peers_of_an_older_release_give_no_reason_and_the_log_is_given_up(site, monkeypatch):
-    async def unknown_route(*_):
-        raise NotFound("not found")
-
-    n3 = site.n3
-    monkeypatch.setattr(n3.peers, "logs_deleted", unknown_route)
-    await n3.record(await site.ran(1, days_ago=3))
-    await n3.settle()
-    assert n3.gaps() == {Absence.LOST: 1}
