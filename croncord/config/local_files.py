@@ -15,7 +15,7 @@ def default_data_dir(environment: Mapping[str, str]) -> Path:
         return Path("/var/lib/croncord")
     home = environment.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
     default = Path(home) / "croncord"
-    # With `--user croncord`, the container image of 0.3 and earlier kept the data there.
+    # A volume that an old container image used with `--user croncord` has the data there.
     nested = default / ".local/state/croncord"
     return nested if os.access(nested / "node.json", os.F_OK) else default
 

@@ -99,7 +99,7 @@ async def check_addresses(settings: Settings) -> None:
 def _restrict_permissions(data_dir: Path) -> None:
     """Remove other users' access to the entries of the data directory.
 
-    Earlier releases left such access, and Kubernetes gives it to the pod's `fsGroup` at each mount.
+    Kubernetes gives such access to the pod's `fsGroup` at each mount, and an old directory can have it.
     """
     _check_directory_mode(data_dir)
     for entry in data_dir.iterdir():

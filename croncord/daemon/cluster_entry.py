@@ -160,7 +160,7 @@ async def _check_same_cluster(
                 other = "unknown"
                 cluster = "a cluster with a different secret"
             except CronCordError:
-                continue  # unreachable, or an older release that does not report its cluster
+                continue  # unreachable
             if other and other != record.cluster_id:
                 raise ConfigError(
                     f"--join points to {url}, a node of {cluster}, but {settings.data_dir} belongs to cluster "
@@ -241,7 +241,6 @@ async def ask_to_join(
         name=settings.name,
         http="" if is_worker else settings.http_url,
         raft="" if is_worker else settings.raft_address,
-        has_certificate=settings.tls_cert is not None,
         tls_auto=settings.tls_auto,
         role=settings.role,
         version=__version__,

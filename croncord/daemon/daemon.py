@@ -565,7 +565,6 @@ class Daemon(BackgroundTasks):
             ),
             clock=self._clock,
             logs=self._stores.logs,
-            receive_vitals=receiver.receive_legacy,
             sync_table=receiver.receive,
             hand_over=self._replica.transfer_leadership,
             freeze=self._services.freeze,

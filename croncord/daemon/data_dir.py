@@ -244,7 +244,7 @@ class DataDir:
     def place(self) -> StoredIdentity:
         """Return the stored node identity and cluster URLs.
 
-        Older releases wrote no node.json, so the name then comes from the replicated state.
+        An old data directory can lack node.json. The name then comes from the replicated state.
         """
         try:
             identity = msgspec.json.decode(self._identity_file.read_bytes(), type=NodeIdentity)

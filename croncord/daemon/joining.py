@@ -32,7 +32,6 @@ _SERVER_ERRORS = frozenset({500, 502, 503, 504})
 _UNAUTHORIZED = 401
 _CONFLICT = 409
 _TEMPORARY = frozenset({408, _CONFLICT, 429})
-_METHOD_NOT_ALLOWED = 405
 
 
 class _Refused(Exception):
@@ -79,11 +78,7 @@ class Joiner:
             while True:
                 for url in self._urls:
                     try:
-                        answer = self._call.read(await self._post(session, url))
-                        if answer.members:
-                            return answer
-                        # Up to 0.5.0, a starting node names none. This one would then run alone.
-                        self._warn_once(url, f"{url} is still starting; retrying")
+                        return self._call.read(await self._post(session, url))
                     except _Refused as refusal:
                         self._raise_unless_retried(refusal)
                         self._warn_once(url, f"{url}: {refusal.message}; retrying. {refusal.hint}")
@@ -147,7 +142,7 @@ async def _read(response: aiohttp.ClientResponse) -> bytes:
 async def cluster_id_at(urls: Sequence[str]) -> str:
     """Return the cluster ID that the first responding node claims; it is not authenticated.
 
-    It is empty for a node of a release before 0.4. Raises Unreachable.
+    Raises Unreachable.
     """
     failures = []
     async with _unverified_session(PROBE_SECONDS) as session:
@@ -155,8 +150,6 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
             try:
                 async with session.get(URL(url) / PATH, allow_redirects=False) as response:
                     body = await _read(response)
-                if response.status == _METHOD_NOT_ALLOWED:
-                    return ""
                 if response.status == 200:
                     return msgspec.json.decode(body, type=_ClusterId).cluster_id
                 failures.append(f"{url}: {_problem(body, response.status)[0]}")

@@ -142,15 +142,14 @@ def _store_identity(settings: Settings, node_dir: DataDir) -> None:
 class _LazyVault:
     """A vault that defers its imports until the first job with secrets."""
 
-    def __init__(self, secret: bytes, accepted: Sequence[bytes]) -> None:
+    def __init__(self, secret: bytes) -> None:
         self._secret = secret
-        self._accepted = accepted
 
     @cached_property
     def _vault(self) -> Vault:
         from croncord.node.vault import SecretVault  # noqa: PLC0415  # see above
 
-        return SecretVault(self._secret, accepted=self._accepted)
+        return SecretVault(self._secret)
 
     @property
     def key_id(self) -> str:
@@ -186,9 +185,6 @@ class Worker:
         self._clock = SystemClock()
         self._record = node_dir.record()
         self._credentials = self._read_credentials()
-        accepted = settings.read_accepted_secrets()
-        # A member of a release before 0.4 sends secrets encrypted with the cluster secret.
-        cluster_secrets = [it for it in (self._credentials.cluster_secret, *accepted) if it]
         self._tls: ssl.SSLContext | None = None
         self._tls_without_key: ssl.SSLContext | None = None
         self._expiries: tuple[Expiry, ...] = ()
@@ -204,7 +200,6 @@ class Worker:
                 disk=self._record.disk,
                 cluster_id=self._record.cluster_id,
                 instance=instance,
-                level=LEVEL,
             ),
             credentials=self._credentials,
             clock=self._clock,
@@ -229,7 +224,7 @@ class Worker:
             logs=self._outputs,
             clock=self._clock,
             offset=self._attachment.ahead_of_leader_ms,
-            vault=_LazyVault(self._credentials.session_key, cluster_secrets),
+            vault=_LazyVault(self._credentials.session_key),
             stores=stores,
             ended_run=self._attachment.ended_run,
             instance=instance,

@@ -22,7 +22,7 @@ PART_BYTES_MAX: Final = 255
 SYMBOLIC_LINK: Final = "symbolic links are not stored"
 SPECIAL_FILE: Final = "not a regular file"
 _WITHOUT_CONTENT: Final = frozenset(
-    # The last three are how earlier releases describe a link, a FIFO and a socket.
+    # A stored index can also have the last three, for a link, a FIFO and a socket.
     {
         SYMBOLIC_LINK,
         SPECIAL_FILE,

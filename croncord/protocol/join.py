@@ -34,9 +34,8 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     raft: str
     role: NodeRole = "auto"
     version: str = ""
-    level: int = 1
+    level: int = 0
     """The highest feature level that its release supports."""
-    has_certificate: bool = False
     tls_auto: bool = False
     """Whether it needs the key of the CA, if it becomes a member."""
     accepts_worker_role: bool = False

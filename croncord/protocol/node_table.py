@@ -4,21 +4,19 @@ The leader keeps no state about a member, so a lost message or a restart needs n
 """
 
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Final, TypeVar
 
 import msgspec
-from msgspec.structs import replace
 
 from croncord.errors import Malformed
 from croncord.protocol.vitals import NodeReport, Vitals
 
 MESSAGE_BYTES_MAX: Final = 1024 * 1024
-"""For requests, and for responses to releases up to 0.5.0."""
+"""For requests."""
 PAGE_BYTES: Final = MESSAGE_BYTES_MAX // 2
 _UNPACKED_BYTES_MAX: Final = 16 * MESSAGE_BYTES_MAX
-_LEGACY_USERS_BYTES: Final = 256 * 1024
 
 _T = TypeVar("_T")
 Cursor = tuple[int, int]
@@ -66,18 +64,3 @@ def first_page(items: Iterable[_T], size: int = PAGE_BYTES) -> list[_T]:
             break
         page.append(item)
     return page
-
-
-def legacy_vitals(vitals: Vitals, node_count: int) -> Vitals:
-    """Drop long user lists, because releases up to 0.5.0 need the whole table in one message."""
-    size = _LEGACY_USERS_BYTES // node_count
-    return replace(vitals, users=vitals.users and vitals.users.bounded(size))
-
-
-def legacy_table(table: Sequence[NodeReport]) -> Sequence[NodeReport]:
-    """Return the table itself, or the part that a release up to 0.5.0 accepts, members first."""
-    if len(msgspec.msgpack.encode(table)) <= MESSAGE_BYTES_MAX:
-        return table
-    ordered = sorted(table, key=lambda it: (bool(it.vitals.member), it.vitals.name))
-    shortened = (replace(it, vitals=legacy_vitals(it.vitals, len(table))) for it in ordered)
-    return first_page(shortened, MESSAGE_BYTES_MAX - 5)  # the array's header

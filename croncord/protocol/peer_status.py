@@ -11,7 +11,7 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     raft: str = ""
     """Its Raft address."""
     leader: str | None = None
-    """The leader that it follows. Always None from a release that does not report the name."""
+    """The leader that it follows."""
     leader_raft: str = ""
     """The leader's Raft address, which may also have changed."""
     has_leader: bool = False
@@ -19,7 +19,7 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     voters: tuple[str, ...] = ()
     applied_index: int = 0
     digest: str = ""
-    """Its state digest at `applied_index`. Empty up to release 0.4.0."""
+    """Its state digest at `applied_index`."""
     superseded_by: str = ""
     """The leader's name from `ReplicaStatus.superseded_by`."""
 

@@ -21,7 +21,6 @@ from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer
 from croncord.protocol.secret_checks import WORKER_SECONDS, SecretCheckRequest
 from croncord.protocol.shrink import ShrinkRequest, ShrinkStatus
-from croncord.protocol.vitals import NodeReport, Vitals
 
 PREFIX: Final = "/internal/v1"
 CLUSTER_HEADER: Final = "Croncord-Cluster"
@@ -78,7 +77,8 @@ class PeerCall(Generic[P, R]):
 class Peers(ABC):
     """Calls to other nodes, authenticated with the cluster secret.
 
-    Every call can raise Unreachable, and NotFound if the node's release is too old for it.
+    Every call can raise Unreachable. A call that is new in this release raises NotFound on a node
+    of the previous one.
     """
 
     clock = PeerCall[[], ClockReading]("GET", "clock")
@@ -87,10 +87,6 @@ class Peers(ABC):
         "POST", "node-table", body="node status report", response_bytes_max=16 * _MIB
     )
     """Send a packed `MemberReport` to the leader and return its packed `TableChanges`."""
-    send_vitals = PeerCall[[Vitals], tuple[NodeReport, ...]](
-        "POST", "vitals", body="node status report", response_bytes_max=16 * _MIB
-    )
-    """The exchange with releases up to 0.5.0, which returns the whole table."""
     hand_over = PeerCall[[], None]("POST", "hand-over", read_seconds=_SLOW_SECONDS)
     """Ask the leader to transfer leadership, and wait until it has stepped down."""
     freeze = PeerCall[[FreezeOrder], None]("POST", "freeze", body="freeze request")

@@ -105,8 +105,7 @@ class LogSearchRequest(msgspec.Struct, frozen=True):
     after: int = -1
     """Skip the lines of the first log up to this offset."""
     lowercase: str = ""
-    """Set if `pattern` only finds this ASCII text in any case, which needs no subprocess.
-    Older nodes ignore it and use `pattern`."""
+    """Set if `pattern` only finds this ASCII text in any case, which needs no subprocess."""
 
 
 class SearchHit(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Any
 
-from croncord.protocol.unix_users import ROOT_NAMES, UnixUsers
+from croncord.protocol.unix_users import UnixUsers
 from croncord.protocol.vitals import NodeReport, OffPeriods
 
 
@@ -27,14 +27,11 @@ class ReportIndex:
 
     def put(self, report: NodeReport) -> None:
         it = report.vitals
-        users = report.vitals.users
-        if not users and it.daemon_user:  # release 0.4.0 reports only the daemon's user
-            users = UnixUsers(own=it.daemon_user, can_switch=it.daemon_user in ROOT_NAMES)
         entries: tuple[tuple[dict[str, Any], object], ...] = (
             (self.offsets_ms, report.clock_offset_ms),
             (self.pressed, it.pressure),
             (self.with_disk_problems, any(check.check == "disks" for check in it.checks)),
-            (self.users, users),
+            (self.users, it.users),
             (self.faults, it.faults),
             (self.off_periods, it.off_periods),
             (self.holding_cpu, it.holds_cpu),

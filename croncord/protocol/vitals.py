@@ -57,9 +57,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     groups_lack: str = ""
     """Why its runs have no cgroup, or one that lacks some limits; empty if all limits work."""
     daemon_user: str = ""
-    """The Unix user that the daemon runs as; empty for an older release."""
+    """The Unix user that the daemon runs as."""
     users: UnixUsers | None = None
-    """None if the node, or a member that forwarded the report, has an older release."""
     certificate_expires_at: datetime | None = None
     """None without a TLS certificate."""
     expiries: tuple[Expiry, ...] = ()
@@ -77,8 +76,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     counts: bool = True
     """False for a voter that is out of the quorum because its disk lost data or is unwritable."""
     clock_offset_ms: int | None = None
-    """Its system clock minus the leader's time, measured by round trip; None for an older
-    release."""
+    """Its system clock minus the leader's time, measured by round trip. The default is not 0,
+    because a leader of release 0.7.0 estimates an omitted offset."""
     is_caught_up: bool = False
     """Whether it has reconciled the runs that its previous process may have started."""
     off_periods: OffPeriods = ()

@@ -22,7 +22,6 @@ import msgspec
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.delegation import Delegation
-from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import Run
@@ -130,7 +129,11 @@ class WorkerRequest(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Attach(WorkerRequest, frozen=True, kw_only=True):
-    """The first request, which identifies the worker. The response is None, and `Orders` follow."""
+    """The first request, which identifies the worker. The response is None, and `Orders` follow.
+
+    Every release sends `name` and `disk`. The other fields have defaults, so that a worker that is
+    too old is told to upgrade.
+    """
 
     name: str
     disk: str
@@ -141,15 +144,16 @@ class Attach(WorkerRequest, frozen=True, kw_only=True):
     wants_orders: bool = True
     """False for a connection that carries only logs."""
     instance: str = ""
-    """See `croncord.node.host.instance`. Releases before 0.4 send neither this nor the fields below."""
+    """See `croncord.node.host.instance`."""
     session_key: bytes = b""
     """The key for the secrets in `Orders` and results, masked with `salt` as the label."""
     salt: str = ""
     secret_proof: bytes = b""
     """See `cluster_secret_proof`."""
-    knows_ask_host: bool = False
-    level: int = OLDEST_LEVEL
-    """The highest feature level that its release supports. Release 0.7.0 omits it."""
+    knows_ask_host: bool = True
+    """Read only by a member of release 0.7.0, which sends no `AskHost` without it."""
+    level: int = 0
+    """The highest feature level that its release supports. Releases up to 0.7.0 omit it."""
 
 
 class RenewKey(WorkerRequest, frozen=True, kw_only=True):
@@ -197,7 +201,7 @@ class CloseOutput(WorkerRequest, frozen=True, kw_only=True):
 
 
 class StoreOutput(WorkerRequest, frozen=True, kw_only=True):
-    """Open, write and finalize a log. The response is its `LogInfo`. Since feature level 6."""
+    """Open, write and finalize a log. The response is its `LogInfo`."""
 
     key: LogKey
     started_at: datetime
@@ -339,13 +343,13 @@ class Dismissed(msgspec.Struct, frozen=True, tag=True):
 
 
 class FileWatches(msgspec.Struct, frozen=True, tag=True):
-    """All files that the worker must check. A connection begins with none. Since feature level 4."""
+    """All files that the worker must check. A connection begins with none."""
 
     watches: tuple[JobWatch, ...]
 
 
 class CheckSecret(msgspec.Struct, frozen=True, tag=True):
-    """Read an external secret and reply with `SecretChecked`. Since feature level 4."""
+    """Read an external secret and reply with `SecretChecked`."""
 
     number: int
     reference: str

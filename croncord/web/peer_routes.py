@@ -51,7 +51,6 @@ from croncord.protocol.ports import (
 )
 from croncord.protocol.secret_checks import SecretCheckRequest
 from croncord.protocol.shrink import ShrinkRequest, ShrinkStatus
-from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
 from croncord.state.delegations.returning import jobs_left_with
@@ -103,7 +102,6 @@ def peer_routes(
     verifier: PeerVerifier | None,
     clock: ClusterClock,
     logs: RunLogs,
-    receive_vitals: Callable[[Vitals], Sequence[NodeReport]],
     sync_table: Callable[[MemberReport], TableChanges],
     hand_over: Callable[[], Awaitable[None]],
     freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
@@ -123,16 +121,13 @@ def peer_routes(
 
     - `verifier` is None on a node without a cluster secret.
     - `wants_certificate` requires a client certificate from the cluster's CA.
-    - `sync_table` stores a member's status report, and `receive_vitals` that of a release up to
-      0.5.0. They raise NoLeader unless this node is the leader.
+    - `sync_table` stores a member's status report. It raises NoLeader unless this node is the leader.
     - `hand_over` transfers leadership to another node.
     - `freeze` suspends this node for a failover drill.
     - `status` reports the leader as this node knows it.
     - `check_cluster` raises Forbidden for the cluster ID of a node that may get only the status.
     """
-    calls = _Calls(
-        verifier, clock, logs, receive_vitals, status, workers, wants_certificate, check_cluster
-    )
+    calls = _Calls(verifier, clock, logs, status, workers, wants_certificate, check_cluster)
 
     def are_deleted(keys: Sequence[LogKey]) -> list[bool]:
         """Also count logs without a run record: nodes do not apply retention at the same moment."""
@@ -148,7 +143,6 @@ def peer_routes(
         _route(Peers.clock, calls.clock),
         _route(Peers.status, calls.status),
         _route(Peers.sync_table, partial(calls.node_table, sync_table)),
-        _route(Peers.send_vitals, calls.vitals),
         calls.route(Peers.hand_over, hand_over),
         calls.route(Peers.log_status, calls.log_status),
         calls.route(Peers.log_check, calls.log_check),
@@ -194,7 +188,6 @@ class _Calls:
     _verifier: PeerVerifier | None
     _clock: ClusterClock
     _logs: RunLogs
-    _receive_vitals: Callable[[Vitals], Sequence[NodeReport]]
     _status: Callable[[], PeerStatus]
     _workers: WorkerEndpoint | None
     _wants_certificate: bool
@@ -245,12 +238,6 @@ class _Calls:
         report = unpack(_decoded(body, bytes, Peers.sync_table.body), MemberReport)
         _check_certified(request, report.vitals.name)
         return _msgpack_response(pack(sync(report)))
-
-    async def vitals(self, request: web.Request) -> web.StreamResponse:
-        body = await self._signed_body(request, at_most=MESSAGE_BYTES_MAX)
-        vitals = _decoded(body, Vitals, Peers.send_vitals.body)
-        _check_certified(request, vitals.name)
-        return _msgpack_response(self._receive_vitals(vitals))
 
     async def status(self, request: web.Request) -> web.StreamResponse:
         """Report the leader, even if the caller's clock is wrong or it uses another URL."""

@@ -19,7 +19,6 @@ from aiohttp import ClientPayloadError, web
 from croncord.errors import CronCordError, Forbidden, Malformed, Unauthenticated
 from croncord.net.peer_auth import NONCE, PeerVerifier
 from croncord.protocol.worker import (
-    BODY_BYTES_MAX,
     CODE_BYTES,
     KEY_HEADER,
     NONCE_BYTES,
@@ -121,10 +120,7 @@ class WorkerEndpoint:
         await response.prepare(request)
         nonce = secrets.token_urlsafe(NONCE_BYTES)[:NONCE_BYTES]
         await response.write(nonce.encode())
-        # Workers of older releases have no key, and do not split their results by size.
-        connection = _Connection(
-            request, response, nonce, COMMAND_BYTES_MAX if key_id else BODY_BYTES_MAX
-        )
+        connection = _Connection(request, response, nonce)
         name = "a worker"
         try:
             secret, asked = await connection.first(credentials)
@@ -155,10 +151,7 @@ class WorkerEndpoint:
 class _Connection:
     """Reads and writes the signed messages of one worker connection."""
 
-    def __init__(
-        self, request: web.Request, response: web.StreamResponse, nonce: str, bytes_max: int
-    ) -> None:
-        self._bytes_max = bytes_max
+    def __init__(self, request: web.Request, response: web.StreamResponse, nonce: str) -> None:
         self._request = request
         self._response = response
         self._nonces = {"worker_nonce": request.headers.get(NONCE, ""), "member_nonce": nonce}
@@ -186,7 +179,7 @@ class _Connection:
     async def _read(self) -> tuple[bytes, bytes]:
         content = self._request.content
         head = await content.readexactly(4 + CODE_BYTES)
-        return head[4:], await content.readexactly(length_of(head[:4], self._bytes_max))
+        return head[4:], await content.readexactly(length_of(head[:4], COMMAND_BYTES_MAX))
 
     async def reject(self, error: CronCordError) -> None:
         """Send the reason for closing, if the worker's first message was authenticated."""

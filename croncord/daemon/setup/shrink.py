@@ -17,7 +17,7 @@ from croncord.cli.output import echo, note
 from croncord.cli.parser import Verbs, duration, whole_number
 from croncord.clock import Clock, SystemClock
 from croncord.config.settings import Peer, parse_peer, read_secret
-from croncord.errors import ConfigError, Conflict, CronCordError, NotFound, Unreachable
+from croncord.errors import ConfigError, Conflict, CronCordError, Unreachable
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peers import Peers
 from croncord.protocol.shrink import ShrinkRequest, ShrinkStatus
@@ -187,8 +187,6 @@ class Removal:
         for peer in self._staying:
             try:
                 return await self._client.shrink(peer.http, request)
-            except NotFound:
-                failures.append(f"{peer.name} runs a release without this command")
             except CronCordError as error:
                 failures.append(error.message)
         raise Unreachable(

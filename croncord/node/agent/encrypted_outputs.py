@@ -1,7 +1,7 @@
 """Encryption of unmasked output values, which only downstream scripts may read.
 
-At feature level 4, each output whose visible value contains `***` has an encrypted value, even if
-the script printed the asterisks itself. Without one, the unmasked value is unknown.
+Each output whose visible value contains `***` has an encrypted value, even if the script printed
+the asterisks itself. A stored record can lack it, and the unmasked value is then unknown.
 """
 
 from collections.abc import Collection, Iterable
@@ -78,9 +78,7 @@ def true_outputs(
             found.values.update(unmasked.values)
             found.secrets.update(unmasked.secrets)
         elif sealed is not None or (may_be_masked and MASKED in visible):
-            found.errors[name] = (
-                "was masked, and its true value was not stored (that needs cluster feature level 4)"
-            )
+            found.errors[name] = "was masked, and its true value was not stored"
         else:
             found.values[name] = visible
     return found

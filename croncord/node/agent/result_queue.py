@@ -184,7 +184,7 @@ class ResultQueue:
         if any(it.fault for it in batch) and not self._replica.state.has(Rule.RESULT_FAULTS):
             await self._replica.barrier()  # after a restart, this node may not know the level yet
         if not self._replica.state.has(Rule.RESULT_FAULTS):
-            batch = tuple(map(self._at_level_7, batch))
+            return tuple(map(self._at_level_7, batch))
         return batch
 
     def _at_level_7(self, result: RunResult) -> RunResult:

@@ -115,5 +115,5 @@ def _result(run: Run) -> dict[str, object]:
 
 def _may_have_secrets(state: ClusterState, run: Run) -> bool:
     job = state.job_version(run.job_id, run.job_version)
-    may_inherit = bool(run.upstream)
-    return job is None or may_inherit or bool(job.spec.secrets or run.secrets)
+    # A step can inherit secrets from its upstream runs.
+    return job is None or bool(run.upstream or job.spec.secrets or run.secrets)

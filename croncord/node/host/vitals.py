@@ -42,7 +42,7 @@ class VitalsProbe:
         requested_users: Callable[[], Collection[str]] = tuple,
         awaited_files: Callable[[], FileStatuses | None] = lambda: None,
         certificate_end: Callable[[], datetime | None] = lambda: None,
-        clock_offset_ms: Callable[[], int | None] = lambda: None,
+        clock_offset_ms: Callable[[], int] = lambda: 0,
         checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
         counts: Callable[[], bool] = lambda: True,
         mount_wait: Callable[[], str] = str,

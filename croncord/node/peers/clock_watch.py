@@ -32,7 +32,7 @@ class ClockWatch:
         book: NodeReports,
         ask: Callable[[str], Awaitable[ClockReading]],
     ) -> None:
-        """`ask` reads the clock at a node's address. It raises NotFound for older releases."""
+        """`ask` reads the clock at a node's address."""
         self._name = name
         self._replica = replica
         self._clock = clock
@@ -86,6 +86,6 @@ class ClockWatch:
             leaders = self._clock.now()
         elif (reported := self._clock.time_of(leader)) is not None:
             leaders = reported
-        else:  # a leader on an older release measures the offset for us
+        else:  # until this leader's clock has been read, the last reported offset stands
             return self._reports.index.offsets_ms.get(self._name, 0)
         return round((self._clock.machine.now() - leaders).total_seconds() * 1000)

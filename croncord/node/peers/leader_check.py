@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from croncord.clock import Clock, sleep_in_step
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import CronCordError
 from croncord.node.peers.client import RefusedCall
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.peers import Peers
@@ -87,11 +87,8 @@ class PeerCheck:
             return PeerAnswer(None, "is not responding")
 
     async def _answer_of(self, http: str) -> PeerAnswer:
-        problem = ""
         try:
             return self._unless_foreign(await self._peers.status(http))
-        except NotFound:
-            pass  # an older release
         except RefusedCall as refusal:
             problem = f"rejects requests from this node: {refusal.reason}"
         return PeerAnswer(PeerStatus(has_leader=await self._peers.is_ready(http)), problem)

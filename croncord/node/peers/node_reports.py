@@ -17,10 +17,6 @@ from croncord.protocol.node_table import Cursor, TableChanges, first_page
 from croncord.protocol.report_index import IndexedReports, ReportIndex
 from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals, compact
 
-_SAMPLES: Final = 5
-_SLOW_MS: Final = -1000
-"""A clock this far behind is accepted only after `_SPAN_SECONDS`."""
-_SPAN_SECONDS: Final = 2.5
 _OLDEST: Final = timedelta(hours=1)
 _INDEXES: Final = 600
 """Seconds of history kept for the cluster's highest applied index."""
@@ -37,8 +33,6 @@ class NodeReports:
         """The revision at which each report last changed, in ascending order."""
         self._next_revision = count(1)
         self._new_progress: dict[str, float] = {}
-        self._offsets_ms: dict[str, deque[tuple[float, int]]] = {}
-        """Recent (monotonic time, offset) samples for each node that reported here."""
         self._newest: deque[tuple[float, int]] = deque(maxlen=_INDEXES)
         """(Monotonic time, highest applied index of any node), at most one per second."""
         self._registered_at: dict[str, float] = {}
@@ -89,9 +83,7 @@ class NodeReports:
         self._registered_at[name] = self._clock.monotonic()
 
     def _note(self, vitals: Vitals, heard_at: float) -> None:
-        offset_ms = vitals.clock_offset_ms
-        if offset_ms is None:
-            offset_ms = self._estimated_offset_ms(vitals, heard_at)
+        offset_ms = vitals.clock_offset_ms or 0
         self._scripts.pop(vitals.name, None)
         if vitals.script_seconds:
             # Use the arrival time if the node's clock is too far off.
@@ -118,22 +110,6 @@ class NodeReports:
         self.index.put(self._latest[name][1])
         self._revisions.pop(name, None)
         self._revisions[name] = next(self._next_revision)
-
-    def _estimated_offset_ms(self, vitals: Vitals, heard_at: float) -> int:
-        """Estimate the clock offset of a node on an older release, which does not measure it.
-
-        A delayed report, for example because either node was suspended, makes a clock look slow.
-        The largest of the last few estimates is therefore used, as it had the least delay. After
-        this node was suspended, queued reports arrive all at once, so a clock counts as slow only
-        if reports show that for some time.
-        """
-        offset_ms = round((vitals.at - self._clock.now()).total_seconds() * 1000)
-        samples = self._offsets_ms.setdefault(vitals.name, deque(maxlen=_SAMPLES))
-        samples.append((heard_at, offset_ms))
-        largest_ms = max(sample_ms for _, sample_ms in samples)
-        if largest_ms < _SLOW_MS and heard_at - samples[0][0] < _SPAN_SECONDS:
-            return 0
-        return largest_ms
 
     def _behind_seconds(self, index: int, now: float) -> float:
         """Record a node's applied index; return for how long another node has been ahead."""
@@ -165,7 +141,6 @@ class NodeReports:
     def apply(self, reports: Sequence[NodeReport], ages_ms: Mapping[str, float]) -> None:
         """Store the leader's changed reports, and keep only the nodes in `ages_ms`."""
         now = self._clock.monotonic()
-        self._offsets_ms.clear()
         self._newest.clear()
         self._scripts.clear()
         self._registered_at.clear()
@@ -192,7 +167,6 @@ class NodeReports:
         for gone in self._latest.keys() - names:
             del self._latest[gone], self._revisions[gone]
             self.index.remove(gone)
-            self._offsets_ms.pop(gone, None)
             self._scripts.pop(gone, None)
         for gone in self._registered_at.keys() - names:
             del self._registered_at[gone]

@@ -7,25 +7,23 @@ idle cluster, every second report is omitted, which is still within the leader's
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import msgspec
 
 from croncord.clock import Clock, next_step
-from croncord.errors import CronCordError, NoLeader, NotFound
+from croncord.errors import CronCordError, NoLeader
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.node_table import (
     Cursor,
     MemberReport,
     TableChanges,
     first_page,
-    legacy_table,
-    legacy_vitals,
     pack,
     unpack,
 )
 from croncord.protocol.peers import Peers
-from croncord.protocol.vitals import NodeReport, Vitals
+from croncord.protocol.vitals import Vitals
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.text.os_errors import os_error_text
 
@@ -35,7 +33,7 @@ PERIOD_SECONDS = 1.0
 
 
 class ReportReceiver:
-    """The leader's side of the exchange. On another member, its methods raise NoLeader."""
+    """The leader's side of the exchange."""
 
     def __init__(
         self, replica: Replica, reports: NodeReports, on_report: Callable[[], None]
@@ -43,36 +41,16 @@ class ReportReceiver:
         self._replica = replica
         self._reports = reports
         self._on_report = on_report
-        self._warned_about: set[str] = set()
 
     def receive(self, report: MemberReport) -> TableChanges:
-        term = self._leading_term()
-        self._reports.record(report.vitals)
-        unknown = self._reports.record_heartbeats(report.unchanged)
-        self._on_report()
-        return self._reports.changes(report.cursor, term, unknown)
-
-    def receive_legacy(self, vitals: Vitals) -> Sequence[NodeReport]:
-        self._leading_term()
-        self._reports.record(vitals)
-        self._on_report()
-        table = self._reports.table()
-        sent = legacy_table(table)
-        if sent is not table and vitals.name not in self._warned_about:
-            self._warned_about.add(vitals.name)
-            log.warning(
-                "the node table is too large for the release on %s, which gets %d of %d nodes and no long user lists; upgrade it",
-                vitals.name,
-                len(sent),
-                len(table),
-            )
-        return sent
-
-    def _leading_term(self) -> int:
+        """Raise NoLeader on another member."""
         status = self._replica.status()
         if status.role != "leader":
             raise NoLeader(f"{status.name} is not the leader")
-        return status.term
+        self._reports.record(report.vitals)
+        unknown = self._reports.record_heartbeats(report.unchanged)
+        self._on_report()
+        return self._reports.changes(report.cursor, status.term, unknown)
 
 
 class Reporter:
@@ -99,8 +77,6 @@ class Reporter:
         self._is_caught_up = is_caught_up
         self._reached_leader = True
         self._cursor: Cursor = (0, 0)
-        self._legacy_term: int | None = None
-        """A term whose leader has a release up to 0.5.0."""
         self._last_leader: str | None = None
         """The leader that the last report was addressed to."""
         self._reported_index: int | None = None
@@ -167,7 +143,7 @@ class Reporter:
             return
         try:
             async with asyncio.timeout(2 * PERIOD_SECONDS) as self._report_timeout:
-                await self._send(self._peers, leader.http, vitals, status.term)
+                await self._send_changes(self._peers, leader.http, vitals)
         except (CronCordError, TimeoutError) as error:
             # The leader detects missed heartbeats itself, and the next report is the retry.
             if self._reached_leader:
@@ -182,19 +158,6 @@ class Reporter:
             self._reported_index = status.applied_index
         finally:
             self._report_timeout = None
-
-    async def _send(self, peers: Peers, url: str, vitals: Vitals, term: int) -> None:
-        if term != self._legacy_term:
-            try:
-                return await self._send_changes(peers, url, vitals)
-            except NotFound:
-                self._legacy_term = term
-        self._cursor = (0, 0)
-        unsent = [legacy_vitals(it, len(self._replica.state.nodes)) for it in vitals.workers]
-        while True:
-            self._reports.adopt(await peers.send_vitals(url, _with_next_page(vitals, unsent)))
-            if not unsent:
-                return None
 
     async def _send_changes(self, peers: Peers, url: str, vitals: Vitals) -> None:
         """Exchange pages until neither side has any left. The first has all heartbeats."""

@@ -99,7 +99,7 @@ async def keep_files(
 async def pack_files(directory: Path, order: Order) -> dict[str, Any] | None:
     """Pack an ended run's artifacts once; return their summary. Raises StoreError, OSError."""
     packed = rundir.read_json(str(directory), rundir.PACKED)
-    # Earlier releases provided no directory.
+    # A stored order can lack the directory.
     if packed is not None or not _has_artifacts(order.get("files")):
         return packed
     meta = rundir.read_json(str(directory), rundir.META) or {}

@@ -193,7 +193,7 @@ def _base(own: Path, *, is_systemd: bool) -> Path | None:
 def _settle(base: Path, own: Path, *, may_move: bool) -> Path:
     """Make the delegated cgroup usable, and return the daemon's cgroup. Raises OSError."""
     if read_file(str(base), "cgroup.type").strip() == "domain threaded":
-        _disable_controllers(base)  # left by release 0.5.0; no subgroup can hold a process
+        _disable_controllers(base)  # left by an older release; no subgroup can hold a process
     if not may_move:
         return own
     own = base / SUBGROUP

@@ -128,7 +128,7 @@ def execution_of(order: Order, result: dict[str, Any]) -> Execution | None:
     *interpreter, script = order["argv"]
     if not interpreter or not script.endswith(f"/{rundir.SCRIPT}"):  # `container.command`
         interpreter = order["argv"][:1]
-    directory = order.get("directory", "")  # older releases omit it for containers
+    directory = order.get("directory", "")  # a stored order for a container can lack it
     return Execution(
         user=order.get("user", ""),
         directory=fallback_directory(order) if FALLBACK_NOTE in result["detail"] else directory,

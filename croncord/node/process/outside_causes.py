@@ -40,7 +40,7 @@ def with_shutdown(
 
 
 def with_unseen_reboot(result: Result, order: Order) -> Result:
-    """Warn about a result from before a reboot if its shim, of release 0.5.0, ignores SIGTERM."""
+    """Warn about a result from before a reboot. The shim of an order without `oom_kills` misses that."""
     if result["outcome"] != "exited" or "group" not in order or "oom_kills" in order:
         return result
     note = "the host rebooted before this result was reported, and may have terminated the script"

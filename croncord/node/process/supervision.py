@@ -330,7 +330,7 @@ class Supervision:
             # The shim kept running while the daemon killed the script.
             result |= {"outcome": "killed", "signalled_ms": milliseconds(self.shim.forced_at)}
         if (stopped := rundir.read_json(str(self.directory), rundir.STOPPED)) is not None:
-            self._terminated_for = str(stopped.get("detail", _STOPPED_DETAIL))  # empty in 0.5.0
+            self._terminated_for = str(stopped.get("detail", _STOPPED_DETAIL))  # it can be missing
         meta = self.shim.meta or rundir.read_json(str(self.directory), rundir.META) or {}
         has_rebooted = meta.get("boot", boot_id()) != boot_id()
         result = with_shutdown(
@@ -363,7 +363,7 @@ class Supervision:
         if result.get("outputs_lost"):
             messages = msgspec.structs.replace(messages, items=(), items_error=ITEMS_INCOMPLETE)
             return msgspec.structs.replace(messages, outputs={}, rejected_outputs=INCOMPLETE), {}
-        if self.order.get("has_secrets", True):  # older releases omit the key
+        if self.order.get("has_secrets", True):  # a stored order can lack the key
             return messages, {}
         literal = {name: value for name, value in messages.outputs.items() if MASKED in value}
         return messages, {name: unmasked_output({name: value}) for name, value in literal.items()}
@@ -498,7 +498,7 @@ def process_end(
     """Convert a shim's result to a `ProcessEnd`."""
     started_ms = result["started_ms"]
     signalled_ms = result["signalled_ms"]
-    unseen = result.get("unseen", "")  # shims of older releases omit the key
+    unseen = result.get("unseen", "")  # a stored result can lack the key
     notes = (_survivors_note(result), result["detail"], unseen, note)
     return ProcessEnd(
         key=key,

@@ -18,7 +18,7 @@ class _CommonFields(TypedDict):
     attempt: int
     job_id: str
     is_local: bool
-    """Release 0.5.0 omits it and `job_id`."""
+    """A stored order can lack it and `job_id`."""
     prepared_ms: int
     not_before: float
     """Seconds on the host's monotonic clock."""
@@ -33,7 +33,7 @@ class _CommonFields(TypedDict):
     external_secrets: Sequence[str]
     """Names of the secret variables that outputs must not contain."""
     log_texts: Mapping[str, Sequence[str]]
-    """The texts to search the log for, under `failure` and `warning`. Release 0.6.0 omits it."""
+    """The texts to search the log for, under `failure` and `warning`. A stored order can lack it."""
 
 
 class ShellTest(TypedDict):
@@ -76,7 +76,7 @@ class ContainerSpec(TypedDict):
     named_volumes: list[str]
     writable: list[str]
     reclaim: NotRequired[Reclaim | None]
-    """None if Podman runs on the node as its user. Release 0.4.0 omits it."""
+    """None if Podman runs on the node as its user. A stored order can lack it."""
 
 
 class Order(_CommonFields, total=False):
@@ -114,7 +114,7 @@ class Order(_CommonFields, total=False):
     group: dict[str, str] | None
     """The directories of the run's `Cgroup`."""
     oom_kills: int
-    """`NodeMemory.oom_kills` before the start. Release 0.5.0 omits it."""
+    """`NodeMemory.oom_kills` before the start. A stored order can lack it."""
 
 
 def read_order(directory: str, name: str = rundir.ORDER) -> Order:

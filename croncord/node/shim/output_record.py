@@ -6,8 +6,8 @@ a record in the run directory, a JSON object with these keys:
     outputs    name -> value, as users may see it
     rejected   name -> cause
     unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it
-    items      the `::item` values, and `items_error`; shims of older releases omit both
-    warnings   the texts of the `::warning` lines; shims of older releases omit it
+    items      the `::item` values, and `items_error`; a stored record can lack both
+    warnings   the texts of the `::warning` lines; a stored record can lack it
 
 The shim imports this module, so it uses only the standard library.
 """

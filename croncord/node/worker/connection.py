@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import OLDEST_LEVEL
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
@@ -79,6 +79,10 @@ def _is_rejection(error: CronCordError) -> bool:
     return not isinstance(error, Unreachable) or isinstance(error.__cause__, ssl.SSLError)
 
 
+async def _without_host(*_request: object) -> bytes:
+    raise Unreachable("this worker does not read its host's crontabs")
+
+
 class Attachment:
     """Implements `ReplicatedState` over one connection at a time."""
 
@@ -104,8 +108,8 @@ class Attachment:
         """
         self._name = greeting.name
         self._disk = greeting.disk
-        self._greeting = msgspec.structs.replace(greeting, knows_ask_host=ask_host is not None)
-        self._ask_host = ask_host
+        self._greeting = msgspec.structs.replace(greeting, level=LEVEL)
+        self._ask_host = ask_host or _without_host
         self._credentials = credentials
         self._clock = clock
         self._urls = tuple(urls)
@@ -385,7 +389,6 @@ class Attachment:
             log.warning("could not report the result of a secret check: %s", error.message)
 
     async def _answer_for_host(self, link: MemberLink, asked: AskHost) -> None:
-        assert self._ask_host is not None, "the greeting says whether it may be asked"
         try:
             reply = HostAnswered(
                 number=asked.number, data=await self._ask_host(asked.data, asked.is_change)

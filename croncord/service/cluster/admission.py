@@ -108,7 +108,7 @@ class AdmissionService:
         if former:
             self._check_user(request, former)
         keys = None
-        if self._gets_key(request):
+        if request.role == "worker":
             keys = self._keys
             assert keys, "a node with a cluster secret has a vault"
         role = await self._add_node(opened, keys)
@@ -200,9 +200,6 @@ class AdmissionService:
                 f"To change it, add --run-as {shlex.quote(now)}.",
             )
 
-    def _gets_key(self, request: JoinRequest) -> bool:
-        return request.role == "worker"
-
     def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
         """Return the key that was issued for this request, which may be a retry."""
         name = opened.request.name
@@ -279,10 +276,11 @@ class AdmissionService:
                 "this cluster does not issue certificates automatically; join without "
                 "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS",
             )
-        if not self._authority() or self._meets_tls_requirement(request):
+        # A worker gets a key instead of a certificate.
+        if not self._authority() or not is_member or request.http.startswith("https:"):
             return
         options = f"--name {request.name} --host {host_of('http', request.http) or request.name}"
-        if self._ca_with_key() and is_member:
+        if self._ca_with_key():
             remedy = "join with the whole token, and add --tls-auto if you use `croncord serve`"
         else:
             remedy = (
@@ -290,12 +288,6 @@ class AdmissionService:
                 "that has the CA, then start the node with --tls-cert and --tls-key"
             )
         yield FieldError("http", f"this cluster requires TLS; {remedy}")
-
-    def _meets_tls_requirement(self, request: JoinRequest) -> bool:
-        """Whether a member serves HTTPS, or a worker has a certificate or gets a key instead."""
-        if request.role == "worker":
-            return request.has_certificate or self._gets_key(request)
-        return request.http.startswith("https:")
 
     def _is_being_removed(self, name: str) -> bool:
         """Whether Raft still lists a removed node, or `cluster recover` has yet to remove it."""

@@ -108,9 +108,7 @@ def judge_members(
         checks.append(HealthCheck(CHECK, "bad", f"{name} {difference}", advice))
     if unknown:
         message = f"could not compare the replicated state of {named(unknown)} with that of {own}"
-        advice = (
-            "Check again when every member is reachable, has caught up and runs 0.5.0 or later."
-        )
+        advice = "Check again when every member is reachable and has caught up."
         checks.append(HealthCheck(CHECK, "warning", message, advice))
     if statuses and not checks:
         return [HealthCheck(CHECK, "ok", "every member has the same cluster ID and state digest")]

@@ -17,8 +17,9 @@ import msgspec
 
 from croncord import __version__
 from croncord.clock import Clock, to_milliseconds
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.runs.record import Run, milliseconds
-from croncord.errors import Conflict, CronCordError, Malformed, NoLeader, Unreachable, Unsupported
+from croncord.errors import Conflict, CronCordError, Malformed, NoLeader, Unreachable
 from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.protocol.ports import LogKey, RunLogs, Vault
@@ -216,6 +217,17 @@ class WorkerSessions:
         return self._members[1]
 
 
+def _supported_level(greeting: Attach, state: ClusterState) -> int:
+    """Return the highest feature level that a connecting worker supports."""
+    if greeting.level:
+        return greeting.level
+    # Release 0.7.0 sends the same greeting as earlier ones, so only its registration tells them apart.
+    node = state.nodes.get(greeting.name)
+    if node is None or node.joining:
+        return OLDEST_LEVEL
+    return min(node.level, OLDEST_LEVEL)
+
+
 class ConnectedWorker:
     """One worker connection."""
 
@@ -231,7 +243,8 @@ class ConnectedWorker:
                 hint=f"To add {greeting.name} to this cluster, run `croncord join --replace-data` "
                 "there with a new join token.",
             )
-        if greeting.level < (level := sessions.replica.state.level):
+        level = sessions.replica.state.level
+        if _supported_level(greeting, sessions.replica.state) < level:
             raise Conflict(
                 f"{greeting.name} runs a release that does not support cluster feature level {level}",
                 hint=f"Install CronCord {__version__} on {greeting.name}. The worker keeps its "
@@ -239,12 +252,9 @@ class ConnectedWorker:
             )
         if max(len(greeting.instance), len(greeting.disk)) > TEXT_CHARACTERS_MAX:
             raise Malformed("the worker's process or disk ID is too long")
-        self._cipher: SessionCipher | None = None
-        """None for a worker of a release before 0.4, which decrypts with the cluster secret."""
-        if peer.key_id or greeting.session_key:
-            if len(greeting.session_key) != KEY_BYTES:
-                raise Malformed(f"a session key must have {KEY_BYTES} bytes")
-            self._cipher = sessions.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
+        if len(greeting.session_key) != KEY_BYTES:
+            raise Malformed(f"a session key must have {KEY_BYTES} bytes")
+        self._cipher = sessions.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
         self._peer = peer
         self._sessions = sessions
         self._greeting = greeting
@@ -330,8 +340,6 @@ class ConnectedWorker:
 
     async def ask_host(self, data: bytes, *, is_change: bool, seconds: float) -> bytes:
         """Return the reply to a request about the worker's crontabs. Raises CronCordError."""
-        if not self._greeting.knows_ask_host:
-            raise Unsupported(f"the release on {self._name} cannot read crontabs; upgrade it")
         reply = await self._ask(lambda it: AskHost(it, data, is_change), HostAnswered, seconds)
         if reply.error or len(reply.data) > REPLY_BYTES_MAX:
             raise Unreachable(reply.error[:PROBLEM_CHARACTERS_MAX] or "the reply is too large")
@@ -386,7 +394,7 @@ class ConnectedWorker:
             self._sessions.changes.put(self._order_tracker)
             if orders is not None:
                 orders = msgspec.structs.replace(orders, member=self._sessions.name)
-                await self._send(self._cipher.for_worker(orders, state) if self._cipher else orders)
+                await self._send(self._cipher.for_worker(orders, state))
 
     async def answer(self, asked: NumberedRequest) -> Answer:
         """Handle a request from the worker. Raises AccessEnded."""
@@ -459,6 +467,6 @@ class ConnectedWorker:
             member = self._sessions.name
             instance = self._greeting.instance
             command = msgspec.structs.replace(command, member=member, instance=instance)
-        if isinstance(command, FinishRuns) and self._cipher is not None:
+        if isinstance(command, FinishRuns):
             command = self._cipher.from_worker(command)
         return command

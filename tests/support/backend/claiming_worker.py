@@ -57,7 +57,7 @@ class ClaimingWorker(Site):
         return sessions
 
     def node(self, name, role, http, **more):
-        node = super().node(name, role, http, version="0.6.0", **more)
+        node = super().node(name, role, http, version="0.7.0", **more)
         return msgspec.structs.replace(node, joined_at=self.now)
 
     async def propose(self, kind, **fields):
@@ -110,7 +110,7 @@ class ClaimingWorker(Site):
 
     async def attach(self, **greeting):
         self.link = await self.connect(
-            self._credentials, on_message=self.received.append, knows_ask_host=True, **greeting
+            self._credentials, on_message=self.received.append, **greeting
         )
         await self.catch_up()
 

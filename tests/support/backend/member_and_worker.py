@@ -154,7 +154,7 @@ class Site:
         )
 
     def greeting(self, **fields):
-        usual = {"name": ME, "disk": DISK, "instance": "first"}
+        usual = {"name": ME, "disk": DISK, "instance": "first", "level": LEVEL}
         return Attach(cluster_id=self.replica.state.cluster_id, **usual | fields)
 
     def begin(self, *urls, **greeting):
@@ -186,6 +186,12 @@ class Site:
             asyncio.create_task(agent.run()),
             asyncio.create_task(self.attachment.run(vitals)),
         ]
+
+    async def give_key(self):
+        """Let the worker exchange the secret for a key, so that its next process stays connected."""
+        self.begin()
+        await eventually(lambda: self.secret is None)
+        await self.end()
 
     async def end(self):
         for task in self.tasks:

@@ -12,6 +12,7 @@ from croncord.logs.log_store import LogStore
 from croncord.logs.replication.replicator import Replicator
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers.client import HttpPeers
+from croncord.protocol.node_table import MemberReport, TableChanges, pack, unpack
 from croncord.protocol.peer_status import PeerStatus
 from croncord.web.bodies.middleware import budget_bodies
 from croncord.web.peer_routes import peer_routes
@@ -34,8 +35,17 @@ async def _errors(request, handler):
         return web.json_response({"detail": error.message}, status=error.status)
 
 
-def _nobody_leads(_vitals):
+def _nobody_leads(_report):
     raise NoLeader("n does not lead")
+
+
+NO_CHANGES = TableChanges(reports=[], ages_ms={}, cursor=(1, 0), has_more=False, unknown=[])
+
+
+async def send_report(peers, url, vitals):
+    """Send a member's status report, and return the changes of the node table."""
+    report = MemberReport(vitals=vitals, unchanged={}, cursor=(0, 0))
+    return unpack(await peers.sync_table(url, pack(report)), TableChanges)
 
 
 async def _nobody_takes_over():
@@ -51,7 +61,6 @@ class PeerServer:
         *,
         port=0,
         secret=SECRET,
-        receive_vitals=_nobody_leads,
         sync_table=_nobody_leads,
         handler_cancellation=True,
         tls=None,
@@ -68,7 +77,6 @@ class PeerServer:
             verifier=verifier,
             clock=ClusterClock(SystemClock()),
             logs=logs,
-            receive_vitals=receive_vitals,
             sync_table=sync_table,
             hand_over=_nobody_takes_over,
             wants_certificate=tls is not None and tls.required,

@@ -1,4 +1,3 @@
-import asyncio
 import os
 import pwd
 import socket
@@ -20,7 +19,6 @@ from croncord.daemon.bootstrap import (
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
 from croncord.state.auth.tokens import RevokeToken
-from croncord.state.cluster.feature_level import RaiseLevel
 from tests.support.backend.peer_server import free_port
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.manual_clock import ManualClock
@@ -58,8 +56,6 @@ async def test_a_node_makes_itself_known_once_and_again_only_when_it_changed(tmp
 
 async def test_a_node_reports_that_its_machine_has_rebooted(tmp_path, replica):
     await introduction(tmp_path, replica).run()
-    term = replica.state.term
-    await replica.propose(RaiseLevel(at=SystemClock().now(), by="node:n1", term=term, level=2))
     job = Job(
         id="id-start",
         version=1,
@@ -74,17 +70,11 @@ async def test_a_node_reports_that_its_machine_has_rebooted(tmp_path, replica):
         assert len(replica.state.open_runs) == runs
 
 
-async def test_the_public_url_is_published_once_all_nodes_support_it(tmp_path, replica):
+async def test_the_public_url_is_published_once(tmp_path, replica):
     await introduction(tmp_path, replica).run()
     url, clock = "https://cron.example.com", ManualClock(SystemClock().now())
     settings = Settings(name="n1", data_dir=tmp_path, public_url=url)
-    telling = asyncio.create_task(publish_public_url(settings, replica, clock))
-    await clock.advance(5)
-    assert not telling.done()
-    term = replica.state.term
-    await replica.propose(RaiseLevel(at=clock.now(), by="node:n1", term=term, level=2))
-    await clock.advance(5)
-    await telling
+    await publish_public_url(settings, replica, clock)
     assert replica.state.notify_rule.reached_at == url
     index = replica.status().applied_index
     await publish_public_url(settings, replica, clock)
@@ -140,35 +130,14 @@ def test_a_bootstrap_token_must_exist_and_be_long(tmp_path, content, word):
         bootstrap_token(path)
 
 
-async def test_capabilities_are_registered_at_level_4_and_follow_the_settings(tmp_path, replica):
+async def test_capabilities_are_registered_and_follow_the_settings(tmp_path, replica):
     settings = {"container_runtime": "podman", "secret_command": ("pass=/bin/true",)}
-    registration = introduction(tmp_path, replica, **settings)
-    await registration.run()
-    reporting = asyncio.create_task(registration.report_job_settings())
-    for level in (2, 3, 4):
-        await registration.run()
-        assert replica.state.nodes["n1"].capabilities == ()
-        await replica.propose(
-            RaiseLevel(at=SystemClock().now(), term=replica.state.term, level=level)
-        )
-    assert replica.state.level == 4
-    await reporting
+    await introduction(tmp_path, replica, **settings).run()
     assert replica.state.nodes["n1"].capabilities == ("containers", "secret-command:pass")
     await introduction(tmp_path, replica, vault_address="https://vault.example.com").run()
     assert replica.state.nodes["n1"].capabilities == ("vault",)
 
 
-async def test_the_service_user_is_registered_once_the_feature_level_can_store_it(
-    tmp_path, replica
-):
-    registration = introduction(tmp_path, replica)
-    await registration.run()
-    reporting = asyncio.create_task(registration.report_service_user())
-    for level in range(2, 8):
-        await registration.run()
-        assert replica.state.nodes["n1"].service_user == ""
-        await replica.propose(
-            RaiseLevel(at=SystemClock().now(), term=replica.state.term, level=level)
-        )
-    await reporting
+async def test_the_service_user_is_registered(tmp_path, replica):
+    await introduction(tmp_path, replica).run()
     assert replica.state.nodes["n1"].service_user == pwd.getpwuid(os.geteuid()).pw_name

@@ -32,7 +32,7 @@ def signed(method=CALL[0], target=CALL[1], *, signer=SIGNER, url=URL, body=b"", 
 
 def test_a_call_signed_with_the_secret_is_let_in_and_its_body_is_known(verifier):
     assert verifier.check(*CALL, signed(), now_ms=NOW) == body_digest(b"")
-    vitals = ("POST", "/internal/v1/vitals")
+    vitals = ("POST", "/internal/v1/node-table")
     headers = signed(*vitals, body=b"vitals", nonce="m")
     assert verifier.check(*vitals, headers, now_ms=NOW) == body_digest(b"vitals")
 

@@ -8,7 +8,7 @@ import pytest
 from croncord.__main__ import main
 from croncord.config.node_identity import NodeIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.recovery import recover
+from croncord.daemon.recovery import own_backup, recover
 from croncord.daemon.recovery.unpack import check_backup
 from croncord.daemon.setup.ownership import acting_as
 from croncord.domain.feature_level import LEVEL
@@ -81,7 +81,8 @@ def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
             DataDir(data_dir).store_identity(NodeIdentity(name="n1"))
         writers = []
         monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name, "n2", "n3"})
-        monkeypatch.setattr(recover, "last_entry", lambda _path: (7, 1))
+        for module in (recover, own_backup):
+            monkeypatch.setattr(module, "last_entry", lambda _path: (7, 1))
         monkeypatch.setattr(recover, "last_state", lambda _path: Cluster("n1").state)
         monkeypatch.setattr(recover, "stand_alone", lambda *_: writers.append(os.geteuid()))
         assert main(["cluster", "recover", "--data-dir", str(data_dir), "--yes"]) == 0

@@ -14,7 +14,6 @@ from croncord.node.agent.starter import (
     head_start_seconds,
 )
 from croncord.protocol.ports import LogKey, UpstreamFiles
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
@@ -302,7 +301,6 @@ def test_one_of_many_is_known_by_when_its_scheduled_run_was_decided(
 
 async def after_a_run_with_files(world):
     """Give this node a run that comes after one that left files on another; returns its id."""
-    await world.replica.propose(RaiseLevel(at=world.now, term=9, level=2))
     spec = JobSpec(name="next", script="true", after=(Dependency(job="job"),))
     await world.replica.propose(PutJob(at=world.now, job_id="k", spec=spec, next_due=None))
     before = await world.trigger(node="n2")
@@ -352,12 +350,10 @@ async def test_a_run_does_not_start_without_the_files_of_the_run_before_it(world
     assert row.detail.startswith("could not fetch the upstream artifacts from job: ")
 
 
-@pytest.mark.parametrize(("level", "state"), [(5, RunState.KILLED), (6, RunState.SKIPPED)])
-async def test_a_run_that_belongs_to_the_host_is_not_started(world, level, state):
+async def test_a_run_that_belongs_to_the_host_is_not_started(world):
     await world.crash()
-    world.replica.state.level = level
     world.boot(skip_cause=lambda _: "cron runs it")
     run_id = await world.trigger()
     await world.pass_time(2)
     run = world.run(run_id)
-    assert (run.state, run.started_at, run.detail) == (state, None, "cron runs it")
+    assert (run.state, run.started_at, run.detail) == (RunState.SKIPPED, None, "cron runs it")

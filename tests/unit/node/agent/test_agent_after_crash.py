@@ -5,7 +5,6 @@ import asyncio
 import pytest
 from msgspec import structs
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Misfire
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.node.agent.journal import Note
@@ -256,8 +255,7 @@ async def test_a_run_declared_lost_continues_and_its_real_result_replaces_that(w
 
 
 async def know(world, **fields):
-    """Have the node be a member of a cluster whose nodes all run this release."""
-    world.replica.state.level = LEVEL
+    """Register the node in the cluster."""
     await world.replica.propose(PutNode(at=world.now, node=node(ME, **fields)))
 
 
@@ -343,9 +341,11 @@ async def test_an_attempt_that_was_replaced_elsewhere_is_ended(world):
     await world.pass_time(1)
     await world.declare_lost(run_id)
     await world.assign(run_id, attempt=2, node="n2")
+    claims = (Claim(run_id=run_id, attempt=2),)
+    await world.replica.propose(ClaimRuns(at=world.now, node="n2", claims=claims))
     await world.pass_time(2)
     run = world.run(run_id)
-    assert (run.attempt, run.node, run.state) == (2, "n2", RunState.PENDING)
+    assert (run.attempt, run.node, run.state) == (2, "n2", RunState.RUNNING)
     assert world.machine.parts == {}
 
 

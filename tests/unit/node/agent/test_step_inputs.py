@@ -12,6 +12,7 @@ import pytest
 
 from croncord.clock import SystemClock
 from croncord.domain.auth.credentials import Grant, Secret
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.failure_cause import error_of
@@ -20,13 +21,12 @@ from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
 from croncord.node.agent import inputs
 from croncord.node.agent.agent import Agent
-from croncord.node.agent.result_queue import ResultQueue, result_of
+from croncord.node.agent.result_queue import ResultQueue
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.runs.views import run_view
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.worker_orders import OrderTracker
 from croncord.state.jobs import PutJob
 from croncord.state.runs.delayed import BeginLaterRuns
@@ -144,15 +144,14 @@ class Site:
 
 @pytest.fixture
 def level():
-    return 4
+    return LEVEL
 
 
 @pytest.fixture
 async def site(bench, level):
     it = Site(bench)
     await it.replica.start()
-    for step in range(2, level + 1):
-        await it.propose(RaiseLevel, term=1, level=step)
+    it.replica.state.level = level
     await it.secret("DB", "shop")
     await it.start()
     yield it
@@ -256,17 +255,6 @@ async def test_a_step_does_not_start_if_an_output_cannot_be_decrypted(site):
     assert "the output file was encrypted with another cluster secret" in detail
 
 
-@pytest.mark.parametrize("level", [3])
-async def test_below_feature_level_4_a_step_does_not_start_with_a_masked_output(site):
-    await site.job("export", f"{EXPORT}; {OUTPUT_TOO_LONG}", secrets=["DB"])
-    await site.job("archive", PRINT_FILE, "export")
-    first = await site.run("export")
-    assert (first.messages.sealed_outputs, first.messages.rejected_outputs) == ({}, {})
-    assert "rows: the value is longer than 1024 characters" in first.detail
-    assert "the output file was masked" in site.refusal(await site.step("archive"))
-
-
-@pytest.mark.parametrize("level", [3, 4])
 async def test_asterisks_from_a_job_without_secrets_are_an_ordinary_output(site):
     await site.job("a", 'echo "::output file=*** none ***"')
     await site.job("b", PRINT_FILE, "a")
@@ -312,7 +300,6 @@ DUMP = 'seq 999 > "$CRONCORD_FILES/dump.sql"'
 TOO_LARGE = "total artifact size would exceed 1024 bytes (limits.files_bytes)"
 
 
-@pytest.mark.parametrize("level", [8])
 async def test_a_lost_artifact_fails_the_run_and_its_handler_learns_why(site):
     await site.job("export", DUMP, limits={"files_bytes": 1024})
     await site.job("cleanup", 'echo "$CRONCORD_MISSING_INPUTS"', "export:failure")
@@ -403,16 +390,12 @@ async def test_a_delayed_run_does_not_start_with_a_value_that_became_invalid(
     assert f"invalid parameters: P: {error}" in site.refusal(await site.step("restore"))
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_a_delayed_run_does_not_start_if_its_parameter_was_renamed(site, level):
+async def test_a_delayed_run_does_not_start_if_its_parameter_was_renamed(site):
     await site.job("restore", "true", parameters=[{"name": "DRY_RUN"}])
     await site.trigger_delayed("restore", DRY_RUN="true")
     await site.job("restore", "true", parameters=[{"name": "DRY"}])
     await site.begin_delayed()
-    if level == 3:
-        assert (await site.step("restore")).state is RunState.SUCCEEDED
-    else:
-        assert "the job no longer has DRY_RUN" in site.refusal(await site.result("restore"))
+    assert "the job no longer has DRY_RUN" in site.refusal(await site.result("restore"))
 
 
 async def test_a_delayed_run_keeps_valid_values_and_free_variables(site):
@@ -481,18 +464,14 @@ async def test_large_results_are_split_over_several_commands(site):
     assert committed == [40, 40, 20]
 
 
-@pytest.mark.parametrize(("level", "error"), [(4, ""), (5, "no route")])
-async def test_error_and_execution_context_need_feature_level_5(site, level, error):
-    site.replica.state.level = level
+async def test_a_result_has_its_error_and_execution_context(site):
     await site.job("load", "echo no route; exit 1")
     run = await site.run("load")
-    assert (run.error, run.execution is not None) == (error, bool(error))
+    assert (run.error, run.execution is not None) == ("no route", True)
     assert error_of(run) == "no route"
 
 
-@pytest.mark.parametrize(("level", "reason"), [(4, None), (5, Reason.NODE_STOPPED)])
-async def test_a_run_terminated_for_a_shutdown_is_no_success(site, tmp_path, level, reason):
-    site.replica.state.level = level
+async def test_a_run_terminated_for_a_shutdown_is_no_success(site, tmp_path):
     script = f"trap 'exit 0' TERM; touch {tmp_path}/began; sleep 600 & wait"
     await site.job("load", script, exit_codes={"warning": [3]})
     await site.trigger("load")
@@ -500,7 +479,7 @@ async def test_a_run_terminated_for_a_shutdown_is_no_success(site, tmp_path, lev
     await eventually((tmp_path / "began").exists)
     site.agent.terminate(60)
     run = await site.result("load")
-    assert (run.state, run.reason) == (RunState.FAILED, reason)
+    assert (run.state, run.reason) == (RunState.FAILED, Reason.NODE_STOPPED)
     assert "shutdown_wait_seconds" in run.detail
 
 
@@ -516,7 +495,6 @@ async def test_a_run_terminated_for_a_shutdown_is_no_success(site, tmp_path, lev
 async def test_a_shutdown_is_no_failure_of_a_run_that_the_next_boot_repeats(
     site, tmp_path, by_boot, is_paused, is_host, state
 ):
-    site.replica.state.level = 6
     await site.job("tunnel", f"touch {tmp_path}/began; sleep 600", target={"on_boot": True})
     await site.trigger("tunnel")
     (run,) = site.replica.state.open_runs.values()
@@ -534,9 +512,7 @@ async def test_a_shutdown_is_no_failure_of_a_run_that_the_next_boot_repeats(
     assert bool(site.replica.state.failures) == (state is RunState.FAILED)
 
 
-@pytest.mark.parametrize(("level", "state"), [(4, RunState.LOST), (5, RunState.FAILED)])
-async def test_at_least_once_repeats_a_run_that_a_shutdown_terminated(site, tmp_path, level, state):
-    site.replica.state.level = level
+async def test_at_least_once_repeats_a_run_that_a_shutdown_terminated(site, tmp_path):
     await site.job("load", f"touch {tmp_path}/began; sleep 600", delivery="at_least_once")
     await site.trigger("load")
     await site.assign("load")
@@ -544,11 +520,10 @@ async def test_at_least_once_repeats_a_run_that_a_shutdown_terminated(site, tmp_
     site.agent.terminate(60)
     await eventually(lambda: site.replica.state.run("run0").state is not RunState.RUNNING)
     run = site.replica.state.run("run0")
-    assert (run.state, [it.state for it in run.attempts]) == (RunState.PENDING, [state])
+    assert (run.state, [it.state for it in run.attempts]) == (RunState.PENDING, [RunState.FAILED])
 
 
 async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(site):
-    site.replica.state.level = 5
     await site.job("payroll", OUTPUT_TOO_LONG, tags=["finance"])
     await site.job("archive", "true", "payroll", tags=["ops"])
     await site.run("payroll")
@@ -560,18 +535,7 @@ async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(
     assert seen.detail.startswith("inputs from an upstream run are missing")
 
 
-@pytest.mark.parametrize(("level", "warnings"), [(3, ()), (4, ("low disk",))])
-async def test_warning_lines_count_from_feature_level_4(site, warnings):
+async def test_a_warning_line_marks_the_run(site):
     await site.job("a", "echo ::warning low disk >&2")
     run = await site.run("a")
-    assert (run.messages.warnings, run.reason) == (warnings, "warning" if warnings else None)
-
-
-@pytest.mark.parametrize("level", [3])
-async def test_a_result_without_kill_proof_is_committed_below_feature_level_4(site, monkeypatch):
-    def without_proof(*args, **options):
-        return msgspec.structs.replace(result_of(*args, **options), kill_proof="none")
-
-    monkeypatch.setattr("croncord.node.agent.agent.result_of", without_proof)
-    await site.job("a", "true")
-    assert (await site.run("a")).state is RunState.SUCCEEDED
+    assert (run.messages.warnings, run.reason) == (("low disk",), "warning")

@@ -183,7 +183,7 @@ async def test_prune_before_the_start_fails_the_start(node):
         assert (end.outcome, "container prune" in end.detail) == ("start_failed", True), end.detail
 
 
-async def test_container_of_release_0_4_is_cleaned_up(node):
+async def test_container_of_an_older_stored_order_is_cleaned_up(node):
     key = await node.ready(f"{PRIVATE_FILES}; {SLEEP}", kill_grace_seconds=0)
     await node.runner.stop()
     node.crash(key, "client", "driver", "shim")

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from croncord.clock.cluster import ClockReading, ClusterClock
-from croncord.errors import NotFound, Unreachable
+from croncord.errors import Unreachable
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import NodeReport
@@ -71,10 +71,11 @@ async def test_the_offset_to_the_leader_is_measured_both_ways(others):
     assert others.watch.ahead_of_leader_ms() == -20
 
 
-async def test_of_a_leader_with_an_older_release_its_own_estimate_is_taken(others):
-    others.trouble = {node("n2").http: NotFound("no such call")}
+async def test_the_last_reported_offset_stands_until_the_leaders_clock_is_read(others):
+    others.trouble = {node("n2").http: Unreachable("no route")}
     await others.watch.look()
-    others.book.adopt([NodeReport(vitals=vitals("n1", NOON), age_seconds=0, clock_offset_ms=-7)])
+    report = NodeReport(vitals=vitals("n1", NOON), age_seconds=0, clock_offset_ms=-7)
+    others.book.apply([report], {"n1": 0})
     assert others.watch.ahead_of_leader_ms() == -7
 
 

@@ -122,15 +122,6 @@ async def test_repeating_an_unconfirmed_request_does_not_undo_a_takeover(member)
     assert member.holder() == "copy"
 
 
-async def test_identity_is_taken_only_from_feature_level_4(member, monkeypatch):
-    with monkeypatch.context() as patch:
-        patch.setattr(member.replica.state, "level", 3)
-        member.start()
-        await member.run_for_a_minute()
-        assert not member.replica.takes
-    await member.run_until(lambda: member.holder() == "own")
-
-
 async def test_new_disk_takes_the_identity_only_after_it_has_registered(member):
     member.replica.reported = {"disk": "a new disk"}
     member.start()

@@ -4,11 +4,10 @@ import random
 import zlib
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from croncord.errors import Malformed, NotFound, Unreachable
+from croncord.errors import Malformed, Unreachable
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter, ReportReceiver
 from croncord.protocol.node_table import MESSAGE_BYTES_MAX, MemberReport, pack, unpack
@@ -25,7 +24,7 @@ class Fleet:
 
     def __init__(self, workers, *, users_bytes=100):
         self.clock, self.random = ManualClock(NOON), random.Random(1)
-        self.leader, self.term, self.is_legacy, self.loses_reply = "n1", 1, False, False
+        self.leader, self.term, self.loses_reply = "n1", 1, False
         self.workers = {f"w{number}": {} for number in range(workers)}
         for fields in self.workers.values():
             fields["users"] = UnixUsers(
@@ -67,20 +66,12 @@ class Fleet:
         return self.filters[name].accept(sent, len(self.nodes), lambda it: it)
 
     async def sync_table(self, url, data):
-        if self.is_legacy:
-            raise NotFound("no such route")
         reply = pack(self.receivers[url].receive(unpack(data, MemberReport)))
         self.requests.append(len(data))
         self.replies.append(len(reply))
         if self.loses_reply:
             raise Unreachable("the reply was lost")
         return reply
-
-    async def send_vitals(self, url, report):
-        table = self.receivers[url].receive_legacy(report)
-        self.requests.append(len(msgspec.msgpack.encode(report)))
-        self.replies.append(len(msgspec.msgpack.encode(table)))
-        return table
 
     async def second(self):
         await self.clock.advance(1)
@@ -177,20 +168,6 @@ async def test_an_unreachable_worker_ages_and_a_removed_one_disappears():
     fleet.tables["n1"].forget_others(fleet.nodes.keys() - {"w0"})
     await fleet.second()
     assert {name: it.age_seconds for name, it in fleet.seen().items()} == {"w1": 1, "w2": 0}
-
-
-@pytest.mark.full
-async def test_the_exchange_with_an_older_release_stays_within_its_limits(caplog):
-    fleet = Fleet(4000)
-    fleet.is_legacy = True
-    await fleet.second()
-    assert max(*fleet.requests, *fleet.replies) <= MESSAGE_BYTES_MAX
-    assert len(fleet.tables["n1"].table()) == 4003
-    assert {*MEMBERS} < {it.vitals.name for it in fleet.tables["n3"].table()}
-    assert "too large for the release on n3" in caplog.text
-    fleet.is_legacy, fleet.term = False, 2
-    await fleet.second()
-    assert sum(bool(it.vitals.users.usable) for it in fleet.seen().values()) == 4000
 
 
 @pytest.mark.parametrize("data", [b"", b"text", zlib.compress(b"\x01")])

@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.clock import SystemClock
-from croncord.errors import NotFound, Unreachable
+from croncord.errors import Unreachable
 from croncord.node.peers.client import RefusedCall
 from croncord.node.peers.leader_check import PeerCheck
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
@@ -51,14 +51,6 @@ async def test_each_node_is_asked_for_its_leader(backend):
     assert await answers_of(backend, n2=LED, n3=Unreachable("no")) == {
         "n2": PeerAnswer(LED),
         "n3": PeerAnswer(None, "is not responding"),
-    }
-
-
-async def test_an_older_release_reports_only_whether_it_is_ready(backend):
-    told = await answers_of(backend, n2=NotFound("no"), n3=NotFound("no"), ready=[N2])
-    assert told == {
-        "n2": PeerAnswer(PeerStatus(has_leader=True)),
-        "n3": PeerAnswer(PeerStatus()),
     }
 
 

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 import aiohttp
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import milliseconds
@@ -18,7 +19,7 @@ from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.web import peer_routes
-from tests.support.backend.peer_server import SECRET, PeerServer, free_port
+from tests.support.backend.peer_server import NO_CHANGES, SECRET, PeerServer, free_port, send_report
 from tests.support.log_samples import NOMINAL, a_key, end, numbered, out, store_at, write
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -80,22 +81,23 @@ async def test_a_node_names_the_leader_to_callers_that_know_the_secret(stack, st
 async def test_vitals_reach_the_leader_and_its_table_comes_back(stack, store):
     received = []
 
-    def receive(vitals):
-        received.append(vitals)
-        return (NodeReport(vitals=vitals, age_seconds=0.0, clock_offset_ms=-7),)
+    def receive(report):
+        received.append(report.vitals)
+        stored = NodeReport(vitals=report.vitals, age_seconds=0.0, clock_offset_ms=-7)
+        return replace(NO_CHANGES, reports=[stored])
 
-    server = await serve(stack, store, receive_vitals=receive)
+    server = await serve(stack, store, sync_table=receive)
     peers = await call(stack)
-    table = await peers.send_vitals(server.url, VITALS)
+    table = await send_report(peers, server.url, VITALS)
     assert received == [VITALS]
-    assert table == (NodeReport(vitals=VITALS, age_seconds=0.0, clock_offset_ms=-7),)
+    assert table.reports == [NodeReport(vitals=VITALS, age_seconds=0.0, clock_offset_ms=-7)]
 
 
 async def test_a_node_that_does_not_lead_says_so(stack, store):
     server = await serve(stack, store)
     peers = await call(stack)
     with pytest.raises(Unreachable, match="does not lead"):
-        await peers.send_vitals(server.url, VITALS)
+        await send_report(peers, server.url, VITALS)
 
 
 async def test_what_a_node_holds_can_be_asked_and_read_from_any_frame_on(stack, store):
@@ -175,7 +177,7 @@ async def test_a_node_that_is_gone_is_unreachable(stack):
     nobody = f"http://127.0.0.1:{free_port()}"
     for asking in (
         peers.log_status(nobody, KEY),
-        peers.send_vitals(nobody, VITALS),
+        send_report(peers, nobody, VITALS),
         peers.log_tail_offset(nobody, KEY, 1),
         streamed(peers, nobody),
         streamed(peers, nobody, follow=True),
@@ -220,7 +222,7 @@ async def test_without_the_right_secret_and_clock_nothing_is_disclosed(stack, st
         with pytest.raises(Unreachable, match="401"):
             await peers.log_status(server.url, KEY)
         with pytest.raises(Unreachable, match="401"):
-            await peers.send_vitals(server.url, VITALS)
+            await send_report(peers, server.url, VITALS)
 
 
 async def test_the_time_is_returned_also_to_a_node_whose_clock_is_wrong(stack, store):
@@ -264,17 +266,17 @@ async def test_a_call_that_was_recorded_cannot_be_repeated_redirected_or_changed
     await write(store, KEY, numbered(10), end())
     received = []
 
-    def receive(vitals):
-        received.append(vitals)
-        return ()
+    def receive(report):
+        received.append(report)
+        return NO_CHANGES
 
-    server = await serve(stack, store, receive_vitals=receive)
-    other = await serve(stack, store, receive_vitals=receive)
+    server = await serve(stack, store, sync_table=receive)
+    other = await serve(stack, store, sync_table=receive)
     peers = Recorder(SECRET, clock=SystemClock())
     stack.push_async_callback(peers.stop)
     calls = []
     peers.listen(calls)
-    await peers.send_vitals(server.url, VITALS)
+    await send_report(peers, server.url, VITALS)
     await streamed(peers, server.url)
     session = await stack.enter_async_context(aiohttp.ClientSession())
 

@@ -12,7 +12,7 @@ from croncord.errors import Unreachable
 from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.vitals import Vitals
-from tests.support.backend.peer_server import SECRET, PeerServer
+from tests.support.backend.peer_server import NO_CHANGES, SECRET, PeerServer, send_report
 from tests.support.certificates import AUTHORITY, OUTSIDER, node_tls
 from tests.support.log_samples import a_key, end, out, store_at, write
 
@@ -51,7 +51,7 @@ async def store(stack, tmp_path):
 def serve(stack, store, tmp_path):
     async def make(*, tls=True, **options):
         its = node_tls(tmp_path / "n1", **options) if tls else None
-        server = PeerServer(store, tls=its, receive_vitals=lambda _vitals: ())
+        server = PeerServer(store, tls=its, sync_table=lambda _report: NO_CHANGES)
         stack.push_async_callback((await server.start()).stop)
         return server
 
@@ -73,7 +73,7 @@ async def test_output_and_vitals_come_through(serve, caller, store):
     server, peers = await serve(), caller()
     await write(store, KEY, out(b"hello") + end())
     assert (await peers.log_status(server.url, KEY)).complete
-    assert await peers.send_vitals(server.url, vitals_of("n2")) == ()
+    assert await send_report(peers, server.url, vitals_of("n2")) == NO_CHANGES
 
 
 async def test_an_address_written_without_tls_is_called_with_it(serve, caller):
@@ -150,4 +150,4 @@ async def test_the_secret_alone_is_not_enough(serve):
 async def test_a_node_reports_for_itself_only(serve, caller):
     server, peers = await serve(), caller("n2")
     with pytest.raises(Unreachable, match="not issued for n3"):
-        await peers.send_vitals(server.url, vitals_of("n3"))
+        await send_report(peers, server.url, vitals_of("n3"))

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from croncord.errors import Unreachable, Unsupported
+from croncord.errors import Unreachable
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
-from croncord.protocol.worker import AskHost, CatchUp, HostAnswered, Report, SecretChecked
+from croncord.protocol.worker import AskHost, HostAnswered, Report, SecretChecked
 from croncord.service.cluster.worker_sessions import PROBLEM_CHARACTERS_MAX
 from tests.support.backend.member_and_worker import ME, Site
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -26,6 +26,8 @@ def ask(site, data=b"scan", *, name=ME, is_change=False, seconds=HANG_SECONDS):
 
 
 async def start_worker(site, ask_host):
+    await site.give_key()
+    await eventually(lambda: ME not in site.desk.reporting)
     site.ask_host = ask_host
     site.begin()
     await eventually(lambda: ME in site.desk.reporting)
@@ -38,9 +40,7 @@ class BareWorker:
         self._questions = asyncio.Queue()
 
     async def connect(self, site, name=ME, **greeting):
-        self.link = await site.connect(
-            on_message=self._take, name=name, knows_ask_host=True, **greeting
-        )
+        self.link = await site.connect(on_message=self._take, name=name, **greeting)
         await self.link.ask(Report(vitals=site.vitals(name=name)), int)
         return self
 
@@ -78,16 +78,6 @@ async def test_the_hosts_error_reaches_the_member(site):
     await start_worker(site, fail)
     with pytest.raises(Unreachable, match="did not finish within 8 s"):
         await ask(site)
-
-
-async def test_a_worker_that_does_not_know_the_message_never_gets_it(site):
-    received = []
-    link = await site.connect(on_message=received.append)
-    await link.ask(Report(vitals=site.vitals()), int)
-    with pytest.raises(Unsupported, match="upgrade"):
-        await ask(site)
-    await link.ask(CatchUp(), type(None))
-    assert not any(isinstance(it, AskHost) for it in received)
 
 
 async def test_a_reply_after_the_timeout_is_not_taken_for_the_next_one(site):

@@ -22,8 +22,8 @@ def set_trigger(state, key, trigger):
 
 
 @pytest.fixture
-async def site(tmp_path, monkeypatch, request):
-    it = Site(tmp_path, level=getattr(request, "param", 6))
+async def site(tmp_path, monkeypatch):
+    it = Site(tmp_path)
     await it.open()
     it.log = LogKey(await it.run(Play()), 1)
     set_trigger(it.replica.state, it.log, Trigger.SCHEDULE)
@@ -58,15 +58,10 @@ async def closed_text(site):
     return b"".join([chunk.data async for chunk in site.logs.read(site.log)])
 
 
-@pytest.mark.parametrize(
-    ("site", "asked"),
-    [(6, ["Store"]), (5, ["Open", "Append", "Append", "Close"])],
-    indirect=["site"],
-)
-async def test_a_small_log_takes_one_request_once_all_members_accept_it(site, asked):
+async def test_a_small_log_takes_one_request(site):
     await write(site, LINE, LAST)
     assert await closed_text(site) == b"a\n"
-    assert site.asked == asked
+    assert site.asked == ["Store"]
 
 
 async def test_the_log_of_a_manual_run_is_not_held(site):

@@ -36,6 +36,7 @@ from tests.support.waiting import HANG_SECONDS, eventually
 async def site(tmp_path):
     it = Site(tmp_path)
     await it.open()
+    await it.give_key()
     yield it
     await it.close()
 
@@ -252,7 +253,8 @@ async def test_a_member_of_another_cluster_does_not_dismiss_a_worker(site):
 
 
 async def test_what_a_removed_worker_knows_does_not_count_as_caught_up(site):
-    worker = ConnectedWorker(site.desk, Attach(name=ME, disk=DISK), None, Peer(SECRET, "", ""))
+    greeting = site.credentials().add_to(site.greeting())
+    worker = ConnectedWorker(site.desk, greeting, None, Peer(SECRET, "", ""))
     await site.propose(RemoveNode, name=ME, force=True)
     with pytest.raises(AccessEnded):
         await worker.answer(NumberedRequest(1, CatchUp()))
@@ -268,8 +270,11 @@ async def test_a_definition_that_comes_again_is_kept_once(site):
 class _Full:
     """A store without room."""
 
-    async def open(self, _key, **_):
+    def require_room(self):
         raise StoreError("the disk is full")
+
+    async def open(self, _key, **_):
+        self.require_room()
 
 
 async def test_outputs_that_end_together_leave_the_members_that_refused_them(site):

@@ -5,7 +5,7 @@ from datetime import date, timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
@@ -29,16 +29,14 @@ from tests.support.backend.member_and_worker import ME
 
 pytestmark = pytest.mark.heavy
 
-FIRST_LEVEL = Rule.AUTONOMOUS_JOBS.level
 ELSEWHERE = {"target": on("n1"), "secrets": ("DB",)}
 
-at_newest_level = pytest.mark.parametrize("site", [LEVEL], indirect=True)
-before_upgrade = pytest.mark.parametrize("site", [FIRST_LEVEL], indirect=True)
+before_upgrade = pytest.mark.parametrize("site", [OLDEST_LEVEL], indirect=True)
 
 
-@pytest.fixture(params=[FIRST_LEVEL, LEVEL])
+@pytest.fixture
 async def site(request, tmp_path):
-    it = ClaimingWorker(tmp_path, request.param)
+    it = ClaimingWorker(tmp_path, getattr(request, "param", LEVEL))
     await it.open()
     await it.put_secret("DB")
     yield it
@@ -62,7 +60,7 @@ async def assign(site, run, node=ME):
 
 
 async def report_past_the_member(site, version):
-    """Commit a report unchanged, as a member of release 0.6.0 does."""
+    """Commit a report unchanged."""
     reports = (site.job_report(version),)
     await site.propose(ReportRuns, node=ME, instance="first", member="n1", reports=reports)
     await site.catch_up()
@@ -119,7 +117,6 @@ async def test_a_version_from_before_the_worker_joined_is_not_sent(site):
     assert site.scripts() == {"own"}
 
 
-@at_newest_level
 async def test_a_version_that_was_paused_until_the_next_one_is_not_sent(site):
     await site.delegate("private", paused=True)
     await delegate(site, "own")
@@ -136,29 +133,6 @@ async def test_a_report_causes_no_retry_of_another_version(site):
     assert site.state.runs_of_job("sync") == []
 
 
-@before_upgrade
-async def test_a_run_that_an_older_member_has_recorded_gets_nothing(site):
-    await site.save("private", secrets=("DB",))
-    await delegate(site, "own")
-    run = await report_past_the_member(site, 1)
-    assert run.job_version == 1
-    await site.lose(run.id)
-    await site.attach()
-    await site.send(ReconnectRuns, node=ME, claims=claim_of(run.id))
-    assert site.state.run(run.id).state is RunState.RUNNING
-    assert (site.scripts(), site.secrets()) == ({"own"}, set())
-
-
-@before_upgrade
-async def test_the_upgrade_records_the_secrets_of_such_a_run(site):
-    await site.save("private", **ELSEWHERE)
-    await delegate(site, "own")
-    await report_past_the_member(site, 1)
-    await raise_level(site)
-    assert site.recorded_secrets() == {"DB"}
-
-
-@at_newest_level
 async def test_the_state_itself_records_only_a_delegated_version(site):
     await site.save("private", **ELSEWHERE)
     await delegate(site, "own")
@@ -218,7 +192,6 @@ async def test_the_worker_does_not_choose_the_date_of_a_time_that_it_returns(sit
     assert (site.scripts(), site.secrets()) == ({"own"}, set())
 
 
-@at_newest_level
 async def test_a_worker_can_cause_only_one_run_of_a_job_that_was_moved_away(site):
     await delegate(site, "own")
     await site.save("private", **ELSEWHERE)
@@ -278,7 +251,6 @@ async def test_a_reconnected_run_gets_no_new_value_but_its_retry_does(site):
     assert ("DB", "second") in site.secrets()
 
 
-@at_newest_level
 async def test_a_reconnected_retry_gets_no_new_value(site):
     await site.save("own", target=on(ME), secrets=("DB",), retries=Retries(count=1))
     run_id = await site.start_run()
@@ -290,7 +262,6 @@ async def test_a_reconnected_retry_gets_no_new_value(site):
     assert site.secrets() == {("DB", "first")}
 
 
-@at_newest_level
 async def test_secret_outputs_that_arrive_after_the_assignment_are_recorded(site):
     await site.save("dump", "dump", target=on("w2"), secrets=("DB",))
     await site.save("clean", "clean", after=(Dependency(job="dump", on="always"),))

@@ -272,9 +272,7 @@ async def ask_w2(site):
     asked = []
     credentials = site.credentials()
     credentials.key, credentials.cluster_secret = None, SECRET
-    link = await site.connect(
-        credentials, on_message=asked.append, name="w2", disk="d2", knows_ask_host=True
-    )
+    link = await site.connect(credentials, on_message=asked.append, name="w2", disk="d2")
     await link.ask(protocol.Report(vitals=site.vitals(name="w2")), int)
     take_vitals(site)
     question = site.desk.connection_of("w2").ask_host(b"", is_change=False, seconds=HANG_SECONDS)

@@ -32,7 +32,7 @@ DAY = timedelta(days=1, seconds=1)
 async def site(tmp_path, monkeypatch):
     for name in ("RETRY_SECONDS", "KEY_CHECK_SECONDS", "KEY_RETRY_SECONDS"):
         monkeypatch.setattr(connection, name, 0.02)
-    it = Site(tmp_path, level=4)
+    it = Site(tmp_path)
     await it.open()
     yield it
     await it.close()

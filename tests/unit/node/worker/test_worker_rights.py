@@ -34,7 +34,6 @@ from croncord.state.secrets import PutSecret
 from tests.support.backend.member_and_worker import DISK, ME, Site
 from tests.support.backend.peer_server import SECRET
 from tests.support.backend.scripted_runner import Play
-from tests.support.waiting import eventually
 
 VAULT = SecretVault(SECRET)
 WRITES = {
@@ -49,11 +48,9 @@ WRITES = {
 @pytest.fixture
 async def site(tmp_path):
     """A site whose worker has a key and is not running. `site.link` is a connection with that key."""
-    it = Site(tmp_path, level=4)
+    it = Site(tmp_path)
     await it.open()
-    it.begin()
-    await eventually(lambda: it.secret is None)
-    await it.end()
+    await it.give_key()
     await it.put_node("w2", "worker", "", disk="d2")
     credentials, it.orders = it.credentials(), []
     it.session = SecretVault(credentials.session_key)

@@ -23,7 +23,6 @@ from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from tests.support.backend.member_and_worker import DISK, ME, Site
 from tests.support.backend.scripted_runner import Play
-from tests.support.waiting import eventually
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)
@@ -32,11 +31,9 @@ FIRST, LAST = datetime(1, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, tzin
 
 @pytest.fixture
 async def site(tmp_path):
-    it = Site(tmp_path, level=4)
+    it = Site(tmp_path)
     await it.open()
-    it.begin()
-    await eventually(lambda: it.secret is None)
-    await it.end()
+    await it.give_key()
     it.link = await it.connect()
     yield it
     await it.close()

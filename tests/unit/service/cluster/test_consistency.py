@@ -41,6 +41,6 @@ def test_a_member_that_was_not_compared_does_not_pass(status):
     assert "n3" in check.message
 
 
-def test_a_member_of_an_earlier_release_confirms_the_cluster_id():
+def test_a_member_without_a_digest_confirms_the_cluster_id():
     check, _ = judged(n2=member(digest=""), n3=member(cluster_id="c2", digest=""))
     assert check.advice.startswith("On n3,")

@@ -210,8 +210,8 @@ async def test_an_admin_alone_holds_the_level_and_lets_it_rise(backend):
     for caller in (VIEWER, OPERATOR):
         with pytest.raises(Forbidden):
             await backend.services.level.hold(caller, Input())
-    backend.replica.state.level = 1
+    backend.replica.state.level = 7
     assert (await backend.services.level.hold(ADMIN, Input())).held_by == ADMIN.name
     shown = await backend.services.cluster.show(VIEWER, ReadInput())
-    assert shown.level == LevelView(agreed=1, newest=LEVEL, held_by=ADMIN.name, nodes_below=[])
+    assert shown.level == LevelView(agreed=7, newest=LEVEL, held_by=ADMIN.name, nodes_below=[])
     assert (await backend.services.level.release(ADMIN, Input())).held_by == ""

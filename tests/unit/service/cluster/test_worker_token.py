@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import LEVEL
-from croncord.errors import ConfigError, Conflict, Forbidden, NotReady, Unauthenticated
+from croncord.errors import ConfigError, Conflict, Forbidden, Unauthenticated
 from croncord.operations import Input
 from croncord.operations.join_tokens import JoinTokenRef
 from croncord.operations.nodes import NodeRemoval
@@ -97,15 +97,6 @@ async def test_token_replaces_only_its_own_unreserved_workers_that_are_down(back
     with pytest.raises(Conflict, match="is reserved"):
         await admit(backend, "reserved")
     assert (await admit(backend, "own")).worker_key
-
-
-async def test_worker_waits_for_older_members_and_for_worker_keys(backend):
-    change(backend, "n2", level=4)
-    with pytest.raises(NotReady, match="do not support worker_token_file: n2"):
-        await admit(backend)
-    backend.replica.state.level = 3
-    with pytest.raises(NotReady, match="needs cluster feature level 4"):
-        await admit(backend)
 
 
 async def test_revocation_is_refused_while_it_would_have_no_effect(backend):
