@@ -106,6 +106,7 @@ from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.port import AWAITED_CONVERSION, nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
+from croncord.upgrades.host import repair_host
 from croncord.upgrades.start import prepare_conversion
 from croncord.web.peer_routes import PeerRoutes, peer_routes
 from croncord.web.worker_routes import WorkerEndpoint
@@ -415,6 +416,7 @@ class Daemon(BackgroundTasks):
         programs = ProgramCheck(replica)
         execution = build_execution(
             settings,
+            unit=repair_host(),
             replica=replica,
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=is_adopted_on(replica.state, settings.name, run.job_id)

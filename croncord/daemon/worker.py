@@ -61,6 +61,7 @@ from croncord.storage.file_modes import chown_hint, user_name
 from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import ca_expiries, calling_context, verifying_context
 from croncord.tls.file_watch import FileWatch
+from croncord.upgrades.host import repair_host
 
 log = logging.getLogger(__name__)
 
@@ -215,6 +216,7 @@ class Worker:
         duplicate = DuplicateMark(settings.data_dir)
         self._execution = build_execution(
             settings,
+            unit=repair_host(),
             replica=self._attachment,
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=run.job_id in self._attachment.adopted_jobs

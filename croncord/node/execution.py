@@ -19,8 +19,7 @@ from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.instance import DuplicateMark, instance_timer
-from croncord.node.host.old_guards import repair_old_guards
-from croncord.node.host.systemd import MountWait, prepare_own_unit
+from croncord.node.host.systemd import MountWait, OwnUnit
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.ended_attempts import EndedAttempts
@@ -64,6 +63,7 @@ def _start_zygote_ahead(name: str, replica: ReplicatedState, runner: ProcessRunn
 def build_execution(
     settings: Settings,
     *,
+    unit: OwnUnit,
     replica: ReplicatedState,
     logs: ScriptOutputs,
     clock: Clock,
@@ -85,10 +85,7 @@ def build_execution(
     `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last four.
     """
     runs = settings.data_dir / RUNS
-    unit = prepare_own_unit()
     mounts = MountWait()
-    if unit.is_main:
-        repair_old_guards()
     groups = find_home(
         label_of(runs), is_service=unit.is_main, may_move=unit.is_main and not unit.fault
     )

@@ -1,4 +1,4 @@
-"""The one step of a node's start that deals with what an earlier release has left."""
+"""The step of a member's start that prepares the conversion of an earlier release's data."""
 
 import logging
 from functools import partial

@@ -41,6 +41,7 @@ from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.remote_logs import RemoteLogs
 from croncord.protocol.worker import Attach
+from croncord.upgrades.host import repair_host
 
 log = logging.getLogger(__name__)
 
@@ -146,6 +147,7 @@ async def run_jobs(
     )
     execution = build_execution(
         settings,
+        unit=repair_host(),
         replica=cluster,
         logs=RemoteLogs(cluster),
         clock=clock,

@@ -13,7 +13,7 @@ from croncord.daemon.setup import accounts, systemd_service, user_change, user_e
 from croncord.daemon.setup.file_transfer import NodeFiles
 from croncord.daemon.setup.ownership import unit_user
 from croncord.errors import ConfigError
-from croncord.node.host.systemd import update_unit
+from croncord.upgrades.host import update_unit
 
 _EXAMPLES = """examples:
   croncord service

@@ -42,7 +42,6 @@ ExecStopPost=-+/bin/sh -c 'off() {{ for group in "$$1"/*/; do [ ! -d "$$group" ]
 """For the [Service] section. They do not call CronCord, so that root runs none of its files."""
 START_WAIT_SECONDS: Final = 60
 """How long the daemon's start waits for mounts. Runs wait without a limit."""
-UNITS: Final = Path("/etc/systemd/system")
 RUNTIME_UNITS: Final = Path("/run/systemd/system")
 
 _MOUNT_UNITS: Final = ("remote-fs.target", "autofs.service", "nss-user-lookup.target")
@@ -107,50 +106,28 @@ class MountWait:
 class OwnUnit(NamedTuple):
     """The system service of this process."""
 
-    is_main: bool = False
-    """Whether this is known to be its main process."""
+    name: str = ""
+    """Empty unless this is known to be its main process."""
     fault: str = ""
     """Why the node cannot follow the host's boot and shutdown."""
 
+    @property
+    def is_main(self) -> bool:
+        return bool(self.name)
 
-def prepare_own_unit(cgroup: Path = Path("/proc/self/cgroup")) -> OwnUnit:
-    """Examine this process's unit, and update it if this user may. Blocks."""
+
+def find_own_unit(cgroup: Path = Path("/proc/self/cgroup")) -> OwnUnit:
+    """Blocks."""
     if not RUNTIME_UNITS.exists() or os.getppid() != 1:
         return OwnUnit()
     found = re.search(r"/([^/\n]+\.service)(/daemon)?$", cgroup.read_text(), re.MULTILINE)
     try:
-        if not found or _property(found[1], "MainPID") != str(os.getpid()):
+        if not found or unit_property(found[1], "MainPID") != str(os.getpid()):
             return OwnUnit()
     except OSError as error:
         return OwnUnit(fault=f"the node cannot detect a boot or a shutdown: {error}")
-    try:
-        if drop_in := update_unit(found[1]):
-            log.info("updated %s with %s", found[1], drop_in)
-    except OSError as error:
-        fault = f"{found[1]} is from an older release, and the node cannot update it: {error}"
-        return OwnUnit(is_main=True, fault=fault)
-    return OwnUnit(is_main=True)
+    return OwnUnit(name=found[1])
 
 
-def update_unit(name: str) -> Path | None:
-    """Add `HOST_LINES` to a unit that lacks them, and return the new file. Raises OSError."""
-    if _has_host_lines(name):
-        return None
-    drop_in = UNITS / f"{name}.d" / "05-host.conf"
-    if not drop_in.parent.exists():
-        drop_in.parent.mkdir()
-        drop_in.parent.chmod(0o755)
-    drop_in.write_text(f"[Service]\n{HOST_LINES}", encoding="utf-8")
-    drop_in.chmod(0o644)
-    run_systemctl("daemon-reload")
-    if not _has_host_lines(name):
-        raise OSError("another drop-in resets ExecStopPost=")
-    return drop_in
-
-
-def _has_host_lines(name: str) -> bool:
-    return "cgroup.subtree_control" in _property(name, "ExecStopPost")
-
-
-def _property(unit: str, name: str) -> str:
+def unit_property(unit: str, name: str) -> str:
     return run_systemctl("show", "--value", f"--property={name}", unit).strip()
