@@ -45,18 +45,18 @@ def check(settings: Settings) -> None:
     receives_secret = settings.join and not omitted_secret_file
     has_secret = settings.secret_file or receives_secret or _has_secret(settings.data_dir)
     if not has_secret and not _is_worker(settings) and (exposed or len(settings.peers) > 1):
-        cause = (
-            f"{exposed[0]} listens on {getattr(settings, exposed[0])}"
-            if exposed
-            else "peers are configured"
-        )
-        raise ConfigError(
-            f"a cluster secret is required because {cause}",
-            hint="Start this node with the same --secret-file as before."
-            if omitted_secret_file
-            else "Create one with `head -c 32 /dev/urandom | base64 > secret; chmod 600 secret`, then start every node "
-            "with --secret-file secret.",
-        )
+        if exposed:
+            cause = f"{exposed[0]} listens on {getattr(settings, exposed[0])}"
+        else:
+            cause = "peers are configured"
+        if omitted_secret_file:
+            hint = "Start this node with the same --secret-file as before."
+        else:
+            hint = (
+                "Create one with `head -c 32 /dev/urandom | base64 > secret; chmod 600 secret`, then start every node "
+                "with --secret-file secret."
+            )
+        raise ConfigError(f"a cluster secret is required because {cause}", hint=hint)
     _check_allowed_hosts(settings.allowed_host)
     _check_tls(settings)
     _check_advertised_url(settings)

@@ -585,13 +585,12 @@ class Daemon(BackgroundTasks):
 
     async def _keep_level(self) -> None:
         await self._execution.mounts.wait(self._clock.machine)
+        before_rise = self._backups.before_rise if self._settings.backups else nothing_to_wait_for
         await LevelKeeper(
             name=self._settings.name,
             replica=self._replica,
             clock=self._clock,
-            before_rise=self._backups.before_rise
-            if self._settings.backups
-            else nothing_to_wait_for,
+            before_rise=before_rise,
         ).run()
 
     async def _introduce(self) -> None:

@@ -160,13 +160,19 @@ class DataDir:
         note = self.removal()
         if note is None:
             return
+        if note.pod_uid:
+            hint = (
+                "If it should be a member again, delete its pod. The next pod joins as a new node."
+            )
+        else:
+            hint = (
+                f"To join again, run `croncord cluster join-token --name {note.name}` on a member, and the "
+                "`croncord join` command that it prints on this host."
+            )
         raise NodeRemoved(
             f"{note.name} was removed from its cluster (recorded on {iso_utc(note.at)}) and cannot rejoin with this "
             "data directory",
-            hint="If it should be a member again, delete its pod. The next pod joins as a new node."
-            if note.pod_uid
-            else f"To join again, run `croncord cluster join-token --name {note.name}` on a member, and the "
-            "`croncord join` command that it prints on this host.",
+            hint=hint,
         )
 
     def removal(self) -> RemovalNote | None:

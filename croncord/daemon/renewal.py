@@ -194,13 +194,15 @@ class Renewal:
         for it in self.expiries():
             if it.is_due(now):
                 days = (it.ends_at - now) / timedelta(days=1)
+                if it.what == CA:
+                    section = "/docs/secure/tls#replacing-the-ca"
+                else:
+                    section = "/docs/secure/tls#renewing-certificates"
                 log.warning(
                     "this node's %s certificate %s; see %s in the manual",
                     "CA" if it.what == CA else "TLS",
                     "has expired" if days < 0 else f"expires in {days:.0f} days",
-                    "/docs/secure/tls#replacing-the-ca"
-                    if it.what == CA
-                    else "/docs/secure/tls#renewing-certificates",
+                    section,
                 )
 
 

@@ -55,7 +55,8 @@ class Watchdog:
 
         After `PATIENCE_SECONDS`, the node is reported as started anyway.
         """
-        self._waits_for, self._waits_since = for_what, self._clock.monotonic()
+        self._waits_for = for_what
+        self._waits_since = self._clock.monotonic()
         try:
             yield
         finally:

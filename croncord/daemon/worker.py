@@ -433,11 +433,10 @@ class Worker:
                 path = settings.tls_cert
                 without_key = calling_context(settings.tls_cert, settings.tls_key, authority)
         except (ssl.SSLError, OSError) as error:
-            hint = (
-                copy_hint
-                if path == stored
-                else "Use the files created by `croncord cluster init-tls`."
-            )
+            if path == stored:
+                hint = copy_hint
+            else:
+                hint = "Use the files created by `croncord cluster init-tls`."
             raise ConfigError(
                 f"{name}: {path} cannot be used: {os_error_text(error)}",
                 hint=chown_hint(path) or hint,

@@ -70,9 +70,9 @@ def is_secure_url(url: str) -> bool:
     except ValueError:
         return False
     host = parts.hostname or ""
-    return (parts.scheme == "https" and host != "") or (
-        parts.scheme == "http" and is_loopback(host)
-    )
+    if parts.scheme == "https":
+        return host != ""
+    return parts.scheme == "http" and is_loopback(host)
 
 
 def address_towards(url: str) -> str:

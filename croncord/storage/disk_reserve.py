@@ -17,7 +17,9 @@ NODE_BYTES: Final = 16 * 1024 * 1024
 DELETION_BYTES: Final = 1024 * 1024
 _SHARE: Final = 8
 """The reserve is created only if this multiple of its size is free."""
-_GET_FLAGS, _SET_FLAGS, _NO_COPY = 0x80086601, 0x40086602, 0x00800000
+_GET_FLAGS: Final = 0x80086601
+_SET_FLAGS: Final = 0x40086602
+_NO_COPY: Final = 0x00800000
 """FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_NOCOW_FL of linux/fs.h."""
 _FLAGS = struct.Struct("l")
 _log = logging.getLogger(__name__)

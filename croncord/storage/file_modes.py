@@ -25,11 +25,13 @@ def check_private(path: Path, setting: str) -> None:
     allowed = 0o640 if is_shared_by_group(status) else 0o600
     if status.st_mode & 0o077 & ~allowed:
         needed = 0o600 if status.st_uid == os.geteuid() else allowed
+        if _is_mounted_read_only(path):
+            hint = _mount_hint(f"mode {needed:o}")
+        else:
+            hint = shlex.join(["chmod", f"{needed:o}", str(path)])
         raise ConfigError(
             f"{setting}: {path} is accessible to other users (mode {status.st_mode & 0o777:o})",
-            hint=_mount_hint(f"mode {needed:o}")
-            if _is_mounted_read_only(path)
-            else shlex.join(["chmod", f"{needed:o}", str(path)]),
+            hint=hint,
         )
 
 

@@ -67,11 +67,12 @@ def rejoin(args: argparse.Namespace) -> int:
     settings = load_settings(flags, os.environ, config, place_of=no_stored_identity)
     peers = {peer.name: peer for peer in settings.peers}
     if args.member not in peers:
+        if peers:
+            hint = f"Choose one of {', '.join(peers)}."
+        else:
+            hint = "Pass the node's --config or --peer. Without peers, use `croncord join --replace-data`."
         raise ConfigError(
-            f"{args.member!r} is not in this node's `peer` list; nothing was changed",
-            hint=f"Choose one of {', '.join(peers)}."
-            if peers
-            else "Pass the node's --config or --peer. Without peers, use `croncord join --replace-data`.",
+            f"{args.member!r} is not in this node's `peer` list; nothing was changed", hint=hint
         )
     peer = peers[args.member]
     node_dir = DataDir(settings.data_dir)

@@ -77,12 +77,13 @@ def check_essential_files(settings: Settings, advice: Advice) -> None:
             vault.open(CA_SECRET_NAME, encrypted_ca(node_dir))
         except StoreError:
             path = node_dir.tls_dir / CA_FILE
-            raise ConfigError(
-                f"tls_auto: cannot decrypt the CA in {path} with this node's cluster secret"
-                if has_ca(node_dir)
-                else f"tls_auto: the cluster's CA, {path}, is missing",
-                hint=advice.for_lost_ca(),
-            ) from None
+            if has_ca(node_dir):
+                message = (
+                    f"tls_auto: cannot decrypt the CA in {path} with this node's cluster secret"
+                )
+            else:
+                message = f"tls_auto: the cluster's CA, {path}, is missing"
+            raise ConfigError(message, hint=advice.for_lost_ca()) from None
 
 
 def _needs_stored_ca(settings: Settings, node_dir: DataDir) -> bool:

@@ -94,13 +94,13 @@ async def _warn_of_missing_members(client: Transport) -> None:
 def _gaps(end: End) -> str:
     """Describe what the node could not read; empty if the backup has all logs."""
     counts = {"missing": end.missing_logs, "incomplete": end.partial_logs}
-    return " and ".join(
-        f"1 log or file archive is {what}"
-        if count == 1
-        else f"{count} logs or file archives are {what}"
-        for what, count in counts.items()
-        if count
-    )
+    return " and ".join(_gap(count, what) for what, count in counts.items() if count)
+
+
+def _gap(count: int, what: str) -> str:
+    if count == 1:
+        return f"1 log or file archive is {what}"
+    return f"{count} logs or file archives are {what}"
 
 
 def done_of(reader: BackupReader) -> float | None:

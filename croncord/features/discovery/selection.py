@@ -87,10 +87,10 @@ def select(host: NodeEntries, ids: Iterable[str], now: datetime) -> list[Selecte
         missing = f"cannot read the node's entries: {'; '.join(host.view.problems)}; try again"
     elif not host.is_complete:
         missing = f"the entry was not found: {'; '.join(host.view.problems)}"
-    items = (
-        Selected.of(host, known[it], now)
-        if it in known
-        else Selected(f"{host.node}:{it}", reason=missing)
-        for it in ids
-    )
-    return list({it.id: it for it in items}.values())
+
+    def select(entry_id: str) -> Selected:
+        if entry_id in known:
+            return Selected.of(host, known[entry_id], now)
+        return Selected(f"{host.node}:{entry_id}", reason=missing)
+
+    return list({it.id: it for it in map(select, ids)}.values())

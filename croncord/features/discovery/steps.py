@@ -307,7 +307,8 @@ def _last_ticks(
     def since(start: datetime) -> Iterator[datetime]:
         return islice(takewhile(lambda it: it <= until, timetable.after(start)), _SCANNED_MAX)
 
-    start, ticks = after, list(since(after))
+    start = after
+    ticks = list(since(after))
     while len(ticks) == _SCANNED_MAX:
         start = max(ticks[-TICKS_PER_JOB - 1], until - (ticks[-1] - ticks[0]) / 2)
         ticks = list(since(start))

@@ -25,11 +25,10 @@ def _channel_warnings(channels: ops.ChannelList) -> Iterator[HealthCheck]:
     if not any(it.is_default for it in channels.items):
         jobs = channels.jobs_without_channel
         message = no_default_channel_text(jobs.names, jobs.total)
-        advice = (
-            "Set a default channel with `croncord notification settings --channel NAME`."
-            if channels.items
-            else "Create one with `croncord notification set-channel NAME TYPE --default`."
-        )
+        if channels.items:
+            advice = "Set a default channel with `croncord notification settings --channel NAME`."
+        else:
+            advice = "Create one with `croncord notification set-channel NAME TYPE --default`."
         yield _warning(message if channels.reports_failures else f"{unreported}; {message}", advice)
     elif not channels.reports_failures:
         advice = "Add `failure` to the default events: `croncord notification settings` takes one --on for each."

@@ -190,7 +190,8 @@ class Notifier:
         if self._term != status.term:
             await self._forget()
             await self._replica.barrier()
-            self._term, self._elected_at = status.term, self._clock.now()
+            self._term = status.term
+            self._elected_at = self._clock.now()
             self._reports_due_at = self._clock.monotonic() + REPORT_WITHIN.total_seconds()
         if self._clock.monotonic() >= self._next_check_at:
             await self._raise_alarms()

@@ -54,7 +54,8 @@ class TotalsSync:
                 answered = await self.round()
             except StoreError as error:
                 _log.warning("cannot update the daily totals yet: %s", error)
-                answered, end = set(), self._clock.monotonic() + 6 * RETRY_SECONDS
+                answered = set()
+                end = self._clock.monotonic() + 6 * RETRY_SECONDS
             totals.is_copying = False
             while not totals.lacks_runs.is_set() and (left := end - self._clock.monotonic()) > 0:
                 is_done = answered.issuperset(self._addresses())

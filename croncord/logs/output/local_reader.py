@@ -293,12 +293,10 @@ class HeldLogs:
         found, damaged = await self.in_thread(lambda: _read_whole(self._disk, raw_keys))
         for raw_key in damaged:
             self._damage.note(raw_key)
-        return [
-            None
-            if raw_key in self._damage or self._live.is_deleted(raw_key)
-            else found.get(raw_key)
-            for raw_key in raw_keys
-        ]
+        for raw_key in raw_keys:
+            if raw_key in self._damage or self._live.is_deleted(raw_key):
+                found.pop(raw_key, None)
+        return [found.get(raw_key) for raw_key in raw_keys]
 
     # Corruption
 

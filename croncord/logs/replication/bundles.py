@@ -166,7 +166,8 @@ class Bundles:
 
 
 def _next_batch(queue: Mapping[LogKey, _Queued]) -> list[LogKey]:
-    keys, room = [], BUNDLE_BYTES // 2  # the rest is for frame headers
+    keys = []
+    room = BUNDLE_BYTES // 2  # the rest is for frame headers
     for key, queued in islice(queue.items(), AT_ONCE):
         room -= queued.closed.bytes
         if room < 0:

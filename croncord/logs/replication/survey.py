@@ -132,7 +132,8 @@ class Survey:
         if progress != self._saved:
             await self._local.in_thread(partial(self._gaps.save, {}, progress))
             self._run_history.changes.release(progress.position)
-        self._saved, self._saved_at = progress, self._clock.monotonic()
+        self._saved = progress
+        self._saved_at = self._clock.monotonic()
 
     def _note_copies(self) -> None:
         """Include the copies started elsewhere, such as the repair of a corrupted log."""

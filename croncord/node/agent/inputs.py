@@ -172,11 +172,10 @@ class InputSource:
         except OSError as error:
             raise NotStarted(f"could not check the parameters' patterns: {error}") from error
         except ValueError as error:
-            advice = (
-                "Start the workflow with values that this job accepts, or change its parameters."
-                if upstream_ids(run)
-                else "The job changed after the run was requested. Request the run again."
-            )
+            if upstream_ids(run):
+                advice = "Start the workflow with values that this job accepts, or change its parameters."
+            else:
+                advice = "The job changed after the run was requested. Request the run again."
             raise NotStarted(f"invalid parameters: {str(error)[:800]}. {advice}") from error
 
     async def _gather_upstream(self, key: LogKey, run: Run, spec: JobSpec, inputs: Inputs) -> None:
@@ -264,11 +263,10 @@ def _failing_the_start(prefix: str = "") -> Iterator[None]:
 
 def _fetch_failure(runs: Sequence[Run], error: Exception) -> str:
     jobs = ", ".join(dict.fromkeys(run.job for run in runs))
-    advice = (
-        "Retention may have deleted them. Rerun the upstream step."
-        if isinstance(error, NotFound)
-        else "Fix the cause, then rerun this step."
-    )
+    if isinstance(error, NotFound):
+        advice = "Retention may have deleted them. Rerun the upstream step."
+    else:
+        advice = "Fix the cause, then rerun this step."
     return f"could not fetch the upstream artifacts from {jobs}: {error}. {advice}"
 
 

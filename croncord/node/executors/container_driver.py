@@ -141,7 +141,8 @@ class Driver:
                 self._runtime = self._runtime._replace(environment=environment)
             self._warn_of_new_volumes()
             self._check_paths_with_docker(image)
-            arguments, piped = self._spec["arguments"], self._spec["piped"]
+            arguments = self._spec["arguments"]
+            piped = self._spec["piped"]
             if (test := self._spec["shell_test"]) and not self._has_shell(test["arguments"]):
                 warning = (
                     f"the image has no usable /bin/sh, so {self._runtime.program} stores the values "

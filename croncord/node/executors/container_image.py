@@ -82,13 +82,17 @@ def check_paths(
     for path in (*mounts, start):
         if entered := lookups[path].directories & closed.keys():
             outer = closed[min(entered)]
-            raise StartRefused(
-                f"the mount point {path[:256]} is inside {outer}, where the runtime would create "
-                "it as root; choose other container paths in container.volumes"
-                if path in mounts
-                else f"the working directory {path[:256]} is inside {outer}, where the runtime "
-                f"would enter it as root; set working_directory to {outer} and use `cd` in the script"
-            )
+            if path in mounts:
+                message = (
+                    f"the mount point {path[:256]} is inside {outer}, where the runtime would create "
+                    "it as root; choose other container paths in container.volumes"
+                )
+            else:
+                message = (
+                    f"the working directory {path[:256]} is inside {outer}, where the runtime "
+                    f"would enter it as root; set working_directory to {outer} and use `cd` in the script"
+                )
+            raise StartRefused(message)
         if any(link.startswith(covered) for link in lookups[path].links):
             raise _unclear(path, "a symbolic link below a mount point")
     for path in volumes:

@@ -183,7 +183,8 @@ class ContainerShim(Shim):
             super()._begin_ending(outcome, grace_seconds)
             return
         if self._signalled_ms is None:
-            self._outcome, self._signalled_ms = outcome, self._milliseconds(boottime())
+            self._outcome = outcome
+            self._signalled_ms = self._milliseconds(boottime())
         self._kill_at = min(self._kill_at, time.monotonic() + grace_seconds)
         self._driver.request_stop(grace_seconds)
 
@@ -235,7 +236,8 @@ class ContainerShim(Shim):
         elif is_stopped or self._outcome == "limit_log":
             cause = report.lost
         elif report.limit:
-            self._outcome, cause = report.limit, _LIMIT_NOTES[report.limit].format(**self._order)
+            self._outcome = report.limit
+            cause = _LIMIT_NOTES[report.limit].format(**self._order)
         elif report.lost or report.exit_code is None:
             self._outcome = "runner_killed"
             cause = report.lost or f"the container's exit code is unknown: {report.runtime_error}"

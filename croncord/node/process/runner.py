@@ -388,12 +388,11 @@ class ProcessRunner:
                 launched.set()
                 burst.note_start()
         except (StartRefused, OSError) as error:
-            reason = (
-                error
-                if isinstance(error, StartRefused)
-                else f"cannot prepare the run directory: {error}"
-            )
-            result = plain_result("start_failed", str(reason), now_ms)
+            if isinstance(error, StartRefused):
+                reason = str(error)
+            else:
+                reason = f"cannot prepare the run directory: {error}"
+            result = plain_result("start_failed", reason, now_ms)
             try:
                 runs = supervision.directory.parent
                 await asyncio.to_thread(launch_spec.write_end, runs, request, result, now_ms)

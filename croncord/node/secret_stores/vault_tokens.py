@@ -300,11 +300,10 @@ class VaultTokens:
                 is_renewed = await self._renew(token)
                 if token.is_invalid or token.life.remaining <= 0:
                     return
-                pause = (
-                    token.life.pause()
-                    if is_renewed
-                    else min(token.life.pause(), FAILURE_PAUSE_SECONDS)
-                )
+                if is_renewed:
+                    pause = token.life.pause()
+                else:
+                    pause = min(token.life.pause(), FAILURE_PAUSE_SECONDS)
 
         is_idle = token not in self._renewals or self._renewals[token].done()
         if token.life.is_renewable and is_idle and self._is_needed(token):

@@ -53,14 +53,14 @@ class WorkerCredentials:
     def add_to(self, greeting: Attach) -> Attach:
         """Return the first message of a connection, with the session key."""
         salt = secrets.token_hex(16)
-        has_both = self.key is not None and self.cluster_secret is not None
+        proof = b""
+        if self.key is not None and self.cluster_secret is not None:
+            proof = cluster_secret_proof(self.cluster_secret, self.secret)
         return msgspec.structs.replace(
             greeting,
             salt=salt,
             session_key=masked(self.session_key, self.secret, salt),
-            secret_proof=cluster_secret_proof(self.cluster_secret or b"", self.secret)
-            if has_both
-            else b"",
+            secret_proof=proof,
         )
 
     def replace_key(self, received: OwnKey) -> None:

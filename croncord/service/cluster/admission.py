@@ -229,13 +229,14 @@ class AdmissionService:
         role = "auto" if token is None else token.role
         is_worker = opened.request.role == "worker"
         if role != "auto" and is_worker != (role == "worker"):
-            raise Forbidden(
-                f"the join token is only valid for the {role} role",
-                hint="Start the node without --role."
-                if is_worker
-                else "Start the node with --role worker, or create a join token for a member "
-                "with --role auto.",
-            )
+            if is_worker:
+                hint = "Start the node without --role."
+            else:
+                hint = (
+                    "Start the node with --role worker, or create a join token for a member "
+                    "with --role auto."
+                )
+            raise Forbidden(f"the join token is only valid for the {role} role", hint=hint)
 
     def _check_request(self, request: JoinRequest) -> None:
         """Reject an unusable name, address, TLS setup or feature level.

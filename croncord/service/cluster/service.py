@@ -349,11 +349,10 @@ class ClusterService:
         state = self._state_client.state
         if reason := self.not_ready():
             return f"not ready: {reason}; {self._voters(status)}"
-        does = (
-            "this node is the leader"
-            if status.leader == self._name
-            else f"leader is {status.leader}"
-        )
+        if status.leader == self._name:
+            does = "this node is the leader"
+        else:
+            does = f"leader is {status.leader}"
         runs = len(state.runs_of_node(self._name))
         health = self.health()
         more = "" if health.verdict == "ok" else f"{BEFORE_HEALTH}{health.title}: {health.detail}"

@@ -81,7 +81,8 @@ class LineEnvironment:
         if self._daemon.is_debian:
             return "cron"
         program = self._daemon.program
-        if (item.crontab.system and user == "root") or (program and b"libpam.so" not in program):
+        is_built_without_pam = bool(program) and b"libpam.so" not in program
+        if is_built_without_pam or (item.crontab.system and user == "root"):
             return "cronie_without_pam"
         return "cronie"
 

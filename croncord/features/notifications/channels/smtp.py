@@ -139,15 +139,14 @@ class Session:
         client = self._client
         smtp = self._smtp
         offered = client.server_auth_methods
-        usable = (
-            {"xoauth2": client.auth_xoauth2}
-            if smtp.oauth
-            else {
+        if smtp.oauth:
+            usable = {"xoauth2": client.auth_xoauth2}
+        else:
+            usable = {
                 "plain": client.auth_plain,
                 "login": client.auth_login,
                 "cram-md5": client.auth_crammd5,
             }
-        )
         methods = [method for name, method in usable.items() if name in offered]
         if not methods:
             raise SmtpError(self._no_method_text(offered))

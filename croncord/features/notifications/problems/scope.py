@@ -19,7 +19,8 @@ V = TypeVar("V")
 JOBS_MAX: Final = 1000
 """With more changed jobs, looking up their keys saves little."""
 MANY_FAILURES: Final = 1000
-_SECONDS, _SECONDS_WITH_MANY = 60, 180
+_SECONDS: Final = 60
+_SECONDS_WITH_MANY: Final = 180
 """Between comparisons of everything, which are most of an idle leader's work in an incident."""
 _KINDS: Final = ("job", *(name for name, it in KINDS.items() if it.of_job))
 """The kinds of problems and incidents whose keys end with a job's ID."""
