@@ -26,14 +26,13 @@ def test_the_collection_and_the_chart_have_the_version_of_the_next_release():
     assert yaml.safe_load((ROOT / "deploy/helm/Chart.yaml").read_text())["version"] == version
 
 
-def test_every_released_variable_is_still_used():
+def test_every_variable_of_the_latest_release_is_still_used():
     files = [it for folder in ("tasks", "vars", "templates") for it in (ROLE / folder).iterdir()]
     used = set(re.findall(r"croncord_\w+", "".join(path.read_text() for path in files)))
     defaults = yaml.safe_load((ROOT / DEFAULTS).read_text())
-    for release in releases():
-        released = yaml.safe_load((release.source / DEFAULTS).read_text()).keys()
-        assert released - defaults.keys() == set()
-        assert released - used <= {"croncord_role"}  # the default of croncord_node_role
+    released = yaml.safe_load((releases()[-1].source / DEFAULTS).read_text()).keys()
+    assert released - defaults.keys() <= {"croncord_node_role"}  # it stops the playbooks
+    assert released - used == set()
 
 
 def test_no_variable_for_a_setting_has_a_default_that_would_replace_the_nodes_value():

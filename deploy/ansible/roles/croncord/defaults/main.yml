@@ -36,7 +36,6 @@ croncord_public_url: null     # URL at which users reach the cluster, for exampl
 croncord_trusted_proxies: null  # IP addresses and networks of the reverse proxies in front of the cluster
 croncord_labels: null         # node labels that jobs can target, for example {rack: a, gpu: "yes"}
 croncord_role: null           # auto, voter, observer, or worker (a node that only runs jobs)
-croncord_node_role: "{{ croncord_role }}"  # older name of croncord_role
 croncord_max_runs: null       # maximum number of concurrent runs on this host; 0 means no limit
 croncord_run_jobs: null       # false: this member runs no jobs; workers ignore it
 croncord_only_for: null       # reserve the node for jobs with one of these tags; [] ends a reservation, null leaves it

@@ -21,7 +21,6 @@ argument_specs:
       croncord_labels: {type: dict, description: "Node labels that jobs can target"}
       croncord_role: {type: str, choices: [auto, voter, observer, worker, null], description: "Role of the node in the cluster"}
       # Before Ansible 2.19, a template can turn null into "".
-      croncord_node_role: {type: str, choices: [auto, voter, observer, worker, null, ""], description: "Older name of croncord_role"}
       croncord_max_runs: {type: int, description: "Maximum number of concurrent runs on this host; 0 means no limit"}
       croncord_run_jobs: {type: bool, description: "Whether this member runs jobs"}
       croncord_only_for: {type: list, elements: str, description: "Tags of the jobs that the node is reserved for"}

@@ -1,5 +1,15 @@
 ---
 # Changes nothing. Sets croncord_found (this host's node) and croncord_cluster.
+- name: Check that no host has the variable croncord_node_role
+  ansible.builtin.fail:
+    msg: >-
+      The role does not read croncord_node_role, so a worker's host would become a member. Rename the variable to
+      croncord_role. No host was changed.
+  run_once: true
+  when: >-
+    croncord_node_role is defined
+    or croncord_hosts | map('extract', hostvars) | selectattr('croncord_node_role', 'defined') | list | length > 0
+
 - name: Inspect the node
   croncord_info:
     config_dir: "{{ croncord_config_dir }}"
@@ -36,7 +46,7 @@
   vars:
     croncord_member_lines: |-
       {% for host in croncord_hosts | difference(ansible_play_batch) | sort %}
-      {% if (hostvars[host].croncord_node_role | default(hostvars[host].croncord_role) | default('')) != 'worker' %}
+      {% if hostvars[host].croncord_role | default('') != 'worker' %}
       {{ host }}
       {% endif %}
       {% endfor %}

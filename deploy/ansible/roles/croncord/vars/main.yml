@@ -1,7 +1,7 @@
 ---
 croncord_kept: "{{ croncord_found.kept | default({}) }}"
 croncord_hosts: "{{ groups[croncord_group] }}"
-croncord_is_worker: "{{ croncord_node_role == 'worker' }}"
+croncord_is_worker: "{{ croncord_role == 'worker' }}"
 croncord_holds: "{{ croncord_hold_level | default(false, true) | bool }}"
 croncord_config_file: "{{ croncord_config_dir }}/croncord.toml"
 croncord_tls_path: "{{ croncord_tls_dir | expanduser | realpath }}"
@@ -66,7 +66,7 @@ croncord_service_environment: "{{ lookup('ansible.builtin.template', 'environmen
 croncord_wanted:
   host: "{{ inventory_hostname }}"
   name: "{{ croncord_name }}"
-  role: "{{ croncord_node_role }}"
+  role: "{{ croncord_role }}"
   release: "{{ croncord_wanted_release }}"
   run_as: "{{ croncord_run_as }}"
   only_for: "{{ croncord_only_for }}"
