@@ -2,9 +2,9 @@
 
 | `__version__` and source              | Version of the build                           |
 |---------------------------------------|------------------------------------------------|
-| `0.5.0.dev0`, any clone or an archive | `0.5.0.dev20261229115731+g2b0887eb`            |
-| `0.5.0.dev0`, a modified clone        | `0.5.0.dev20261229115731+g2b0887eb.c1f0e2d3c`  |
-| `0.5.0`                               | `0.5.0`; if modified, `0.5.0+g2b0887eb.c1f0e2d3c` |
+| `1.2.0.dev0`, any clone or an archive | `1.2.0.dev20261229115731+g2b0887eb`            |
+| `1.2.0.dev0`, a modified clone        | `1.2.0.dev20261229115731+g2b0887eb.c1f0e2d3c`  |
+| `1.2.0`                               | `1.2.0`; if modified, `1.2.0+g2b0887eb.c1f0e2d3c` |
 | an sdist                              | that of the source that it was built from      |
 
 The parts are the commit time in UTC, the commit hash, and a digest of the modified source.

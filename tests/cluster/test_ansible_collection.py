@@ -18,7 +18,7 @@ pytestmark = pytest.mark.cluster
 
 CREDENTIAL = "hvs.not-for-the-log"
 VARIABLES = {
-    "package": "croncord_0.5.0+deb12_amd64.deb",
+    "package": "croncord_0.8.0+deb12_amd64.deb",
     "run_as": "nobody",
     "labels": {"rack": 7, "gpu": "yes"},
     "max_runs": "3",

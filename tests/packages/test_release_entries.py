@@ -32,16 +32,9 @@ def crontab(tmp_path):
     return file
 
 
-@pytest.mark.parametrize(
-    ("which", "offered", "option"),
-    [
-        ("pinned", "--keep-retargeted", " --keep-retargeted"),
-        ("all", "--keep-retargeted", ""),
-        ("pinned", "--yes", ""),
-    ],
-)
-def test_a_successful_release_leaves_no_warning(tmp_path, crontab, which, offered, option):
-    program = f'case "$*" in *--help) echo {offered};; *) echo "$*"; : >{crontab};; esac'
+@pytest.mark.parametrize(("which", "option"), [("pinned", " --keep-retargeted"), ("all", "")])
+def test_a_successful_release_leaves_no_warning(tmp_path, crontab, which, option):
+    program = f'echo "$*"; : >{crontab}'
     lines = notice(tmp_path, which, ("sh", "-c", program, "croncord")).splitlines()
     assert lines[1:] == [f"discover release --local --yes{option}"]
 

@@ -21,16 +21,15 @@ LOCKED = locked_versions(ROOT / "constraints.txt", target_markers("3.11", os.una
 NEWER = {"sortedcontainers": "99"}
 
 
-def rewrite_wheel(source, target, *, old="", new="", without=None):
-    """Copy a wheel, with another version or without one file."""
+def rewrite_wheel(source, target, *, old, new):
+    """Copy a wheel with another version."""
     with zipfile.ZipFile(source) as before, zipfile.ZipFile(target, "w") as after:
         for member in before.infolist():
             content = before.read(member)
-            if old and ".dist-info/" in member.filename:
+            if ".dist-info/" in member.filename:
                 member.filename = member.filename.replace(old, new)
                 content = content.replace(old.encode(), new.encode())
-            if member.filename != without:
-                after.writestr(member, content)
+            after.writestr(member, content)
     return target
 
 
@@ -70,11 +69,6 @@ def install(host, playbook, **variables):
 
 def test_version_from_an_index_gets_the_locked_libraries(host, wheel):
     assert install(host, "site.yml", croncord_version=wheel.name.split("-")[1]) == {}
-
-
-def test_wheel_without_a_lock_file_gets_the_newest_libraries(host, wheel, tmp_path):
-    old = rewrite_wheel(wheel, tmp_path / wheel.name, without="croncord/constraints.txt")
-    assert install(host, "upgrade.yml", croncord_wheel=str(old)) == NEWER
 
 
 def test_wheel_gets_the_locked_libraries(host, wheel):

@@ -7,7 +7,6 @@ module: croncord_job
 short_description: Create, update or delete a CronCord job
 description:
   - The cluster compares the definition with the existing job and runs all checks, also in check mode.
-  - Needs a cluster at feature level 4.
 options:
   name:
     description: The name of the job.
@@ -187,7 +186,7 @@ class Cluster:
 def _unavailable(error: HTTPError) -> str:
     """Return why another member should be tried. Raises Failure if the request was rejected."""
     if error.code in (404, 405):
-        return "this is not a member that runs CronCord 0.4.0 or newer"
+        return "this is not a CronCord member"
     try:
         problem = json.load(error)
         reason = _with_hint(problem["detail"], problem.get("hint"))

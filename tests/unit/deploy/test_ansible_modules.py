@@ -135,9 +135,9 @@ def test_the_files_of_every_released_role_are_recognized(release):
 def test_data_is_moved_aside_without_the_files_of_jobs(tmp_path):
     for name in ("raft", "tls", "job-home", ".ssh"):
         (tmp_path / name).mkdir()
-    aside = FILES.set_aside(tmp_path, keep=("tls", "node.json"))
+    aside = FILES.set_aside(tmp_path)
     assert {path.name for path in aside.iterdir()} == {"raft", "tls"}
-    assert {path.name for path in tmp_path.iterdir()} == {".ssh", "job-home", "tls", aside.name}
+    assert {path.name for path in tmp_path.iterdir()} == {".ssh", "job-home", aside.name}
 
 
 @pytest.mark.parametrize(("name", "left"), [("croncord", []), ("home", ["home", "home/.ssh"])])

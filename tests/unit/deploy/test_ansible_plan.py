@@ -88,7 +88,8 @@ class Host:
             "host": self.name,
             "name": self.name,
             "role": None,
-            "release": "0.5.0-1a2b3c4d",
+            "release": "0.8.0-1a2b3c4d",
+            "holds_level": False,
             "config_dir": str(self.etc),
             "data_dir": str(self.data),
             "run_as": "root",
@@ -143,7 +144,7 @@ def answer(**roles):
         {"name": name, "role": role, "state": "up", "http": f"https://{name}", "credential": "key"}
         for name, role in roles.items()
     ]
-    return {"leader": "a", "level": 5, "nodes": nodes}
+    return {"leader": "a", "level": 7, "nodes": nodes}
 
 
 @pytest.fixture
@@ -276,13 +277,6 @@ def test_volumes_are_applied_wherever_the_node_has_a_runtime(host, own):
     assert ("container_volume" in settings) == bool(own)
 
 
-@pytest.mark.parametrize("value", [True, False])
-def test_an_older_release_gets_no_setting_for_what_it_does_anyway(host, value):
-    member = host().by_hand()
-    plan = member.plan(release="0.3.0", member_settings={"password_sign_in": value})
-    assert ("password_sign_in" in member.apply(plan)) == (not value)
-
-
 def test_the_role_deletes_only_the_settings_that_it_has_set(host):
     member = host().by_hand(max_runs=3)
     before = member.found()["settings"]
@@ -406,19 +400,37 @@ def test_only_the_cluster_decides_whether_a_worker_gets_the_secret(host, credent
     assert ("secret_file" in worker.apply(plan)) == (credential != "key")
 
 
+@pytest.mark.parametrize("release", ["0.6.0-1a2b3c4d", "croncord_0.6.0+deb12_amd64.deb"])
+def test_an_unsupported_release_is_not_installed(host, release):
+    (problem,) = host().plan(release=release)["problems"]
+    assert "use the playbooks of that release" in problem
+
+
 @pytest.mark.parametrize(
-    ("release", "is_omitted"),
+    ("level", "release", "holds_level", "is_refused"),
     [
-        ("0.3.0-1a2b3c4d", True),
-        ("croncord_0.3.0+deb12_amd64.deb", True),
-        ("croncord=0.30.0", False),
+        (6, "0.8.0-1a2b3c4d", False, True),
+        (6, "croncord=0.70.0", False, True),
+        (6, "croncord", False, True),
+        (6, "0.7.0", True, True),
+        (6, "0.7.0", False, False),
+        (6, "croncord_0.7.0~dev1+g255342a4+deb12_amd64.deb", False, False),
+        (7, "0.8.0-1a2b3c4d", True, False),
+        (7, "croncord-0.7.0", True, False),
     ],
 )
-def test_older_releases_get_no_settings_that_they_reject(host, release, is_omitted):
+def test_a_rolling_upgrade_needs_feature_level_7(host, level, release, holds_level, is_refused):
     member = host().by_hand()
-    given = {"settings": {"container_runtime": "docker"}, "contents": {"vault_token_file": "t"}}
-    settings = member.apply(member.plan(release=release, **given))
-    assert settings.keys().isdisjoint({"container_runtime", "vault_token_file"}) == is_omitted
+    member.cluster = answer(a="leader") | {"level": level}
+    problems = member.plan(release=release, holds_level=holds_level)["problems"]
+    assert ["systemctl stop croncord" in it for it in problems] == ([True] if is_refused else [])
+
+
+def test_stopped_members_are_upgraded_at_any_feature_level(host):
+    member = host().by_hand()
+    member.service = {"is_ready": False, "is_active": False}
+    plan = member.plan()
+    assert (plan["problems"], plan["must_start"]) == ([], True)
 
 
 def test_the_role_and_the_product_accept_each_others_certificates(tmp_path):

@@ -14,7 +14,8 @@ from typing import Any
 from ansible.module_utils.parsing.convert_bool import boolean
 from ansible.plugins.action import ActionBase
 
-KEYS_LEVEL = 4
+ROLLING_LEVEL = 7
+"""The lowest cluster feature level from which the members can be upgraded one at a time."""
 RESERVED = {
     "name": "croncord_name",
     "data_dir": "croncord_data_dir",
@@ -35,18 +36,16 @@ FILES = {
     "join_token_file": ("join-token", "none"),
 }
 """The files that the role writes for a setting, and what a change needs."""
-SINCE_0_4 = ("container_", "vault_", "secret_command")
-FIXED_BEFORE_0_4 = {
-    "run_jobs": True,
-    "log_audit_entries": False,
-    "password_sign_in": True,
-    "token_max_age_days": 0,
-}
-"""Older releases behave like this, and reject these settings."""
 _ADDRESSES = ("http", "raft", "advertise_http", "advertise_raft")
 _NEED_RUNTIME = ("container_volume", "container_network")
 _CERTIFICATE = ("tls_auto", "tls_cert", "tls_key", "tls_ca")
 _ROTATION = "See /docs/operate/ansible#rotating-the-cluster-secret in the manual."
+_UPGRADE_STEPS = (
+    "No host was changed. Take a backup with backup.yml, run `systemctl stop croncord` on all "
+    "members, and run site.yml for all hosts. It upgrades the members together, and then the "
+    "workers. To roll back, you must restore the backup. For a rolling upgrade instead, first run "
+    "upgrade.yml with release 0.7.0 and croncord_hold_level=false."
+)
 
 
 class Plan:
@@ -70,8 +69,6 @@ class Plan:
         self._is_promoted = self._is_kept and node["was"] == "worker" and not self._is_worker
         self._user = (node["user"] if self._is_kept else "") or wanted["run_as"]
         self._credential = self._choose_credential()
-        self.omitted: list[str] = []
-        """The settings that the wanted release does not have."""
         self._problems: list[str] = []
         self._files: list[dict[str, Any]] = []
         self._settings: dict[str, Any] = {"data_dir": wanted["data_dir"]}
@@ -82,7 +79,7 @@ class Plan:
         if not self._is_worker:
             return "secret"
         if not self._is_kept:
-            return "secret" if 0 < self._cluster["level"] < KEYS_LEVEL else "key"
+            return "key"
         # The cluster decides, because a compromised worker can fake the files on its disk.
         known = self._cluster["nodes"].get(self._wanted["name"])
         if not known or known["role"] != "worker":
@@ -92,6 +89,7 @@ class Plan:
         return "" if self._is_adopted else "key"
 
     def result(self) -> dict[str, Any]:
+        self._check_release()
         self._check_host()
         managed = self._inventory_settings()
         self._addresses()
@@ -133,6 +131,27 @@ class Plan:
             "has_only_key": self._credential == "key",
         }
 
+    def _check_release(self) -> None:
+        """Refuse an unsupported release, and a rolling upgrade that would stop at its first member.
+
+        Below `ROLLING_LEVEL`, an upgraded member is not ready until a majority is upgraded. If no
+        member is ready, the feature level is unknown, and all members start together anyway.
+        """
+        release = self._wanted["release"]
+        minor = _minor_version(release)
+        level = self._cluster["level"]
+        reaches_rolling_level = minor == 7 and not self._wanted["holds_level"]
+        if minor is not None and minor < 7:
+            self._problems.append(
+                f"This role installs CronCord 0.7.0 or newer. For {release}, use the playbooks of "
+                "that release."
+            )
+        elif 0 < level < ROLLING_LEVEL and not reaches_rolling_level:
+            self._problems.append(
+                f"The cluster is at feature level {level}, but a rolling upgrade needs feature "
+                f"level {ROLLING_LEVEL}. {_UPGRADE_STEPS}"
+            )
+
     def _check_host(self) -> None:
         node, wanted, add = self._node, self._wanted, self._problems.append
         if node["conflict"]:
@@ -151,10 +170,6 @@ class Plan:
             )
         if self._action == "join" and self._cluster["is_local"]:
             add("The cluster listens on loopback only. Run `croncord cluster init` on its host.")
-        if not self._is_kept and is_before(wanted["release"], 4):
-            add("Only CronCord 0.4 or newer can set up a node. Upgrade, then add this host.")
-        if self._user != wanted["run_as"] and is_before(wanted["release"], 5):
-            add(f"The node runs as {self._user}. Changing that needs CronCord 0.5 or newer.")
         for key in sorted(self._extra.keys() & RESERVED.keys()):
             add(f"croncord_settings cannot contain {key}. Use {RESERVED[key]} instead.")
 
@@ -165,10 +180,7 @@ class Plan:
         # An empty content deletes the setting: `croncord_vault_ca_cert: ""` deletes `vault_ca`.
         given: dict[str, Any] = {key: None for key, it in contents.items() if it == ""}
         given |= self._variables()
-        if is_before(self._wanted["release"], 4):
-            given = self._before_0_4(given, contents)
-        else:
-            given |= self._add_setting_files(contents)
+        given |= self._add_setting_files(contents)
         # What the role has set before is deleted, unless `given` sets it again below.
         self._settings |= dict.fromkeys(self._managed_before(contents))
         if not self._will_have_runtime(given):
@@ -206,19 +218,6 @@ class Plan:
                 continue  # it is a cluster secret, and this worker's credentials stay as they are
             self._add_file(paths[key], content, effect)
         return paths
-
-    def _before_0_4(self, given: dict[str, Any], contents: dict[str, Any]) -> dict[str, Any]:
-        """Add the files of a release before 0.4, and return its settings, without those it lacks."""
-        supported = {key: it for key, it in contents.items() if not key.startswith(SINCE_0_4)}
-        given = given | self._add_setting_files(supported)
-        asked = [key for key, it in (*given.items(), *contents.items()) if it]
-        self.omitted = sorted(key for key in asked if key.startswith(SINCE_0_4))
-        given = {key: it for key, it in given.items() if key not in self.omitted}
-        for key, fixed in FIXED_BEFORE_0_4.items():
-            # The release would reject `run_jobs = true`, although it runs jobs anyway.
-            if str(given.get(key)) == str(fixed):
-                given[key] = None
-        return given
 
     def _managed_before(self, contents: dict[str, Any]) -> list[str]:
         """Return the settings that an earlier playbook run has set on this host."""
@@ -314,7 +313,7 @@ class Plan:
         self._check_secret(secret)
         if wanted["secret"] or not (self._is_adopted and node["secret_digest"]):
             self._add_file(path, secret, "restart")
-        if path == own_file and not self._is_adopted:  # where earlier releases kept it
+        if path == own_file and not self._is_adopted:  # the documented path of the secret
             self._files.append({"path": self._path("secret"), "link": own_file})
 
     def _check_secret(self, secret: str) -> None:
@@ -488,10 +487,10 @@ def _digest(secret: str) -> str:
     return secret and hashlib.sha256(secret.strip().encode()).hexdigest()[:16]
 
 
-def is_before(release: str, minor: int) -> bool:
-    """Whether the name of a release or package shows that it is older than 0.`minor`."""
+def _minor_version(release: str) -> int | None:
+    """Return N if the name of a release or package has the version 0.N. `croncord` has none."""
     found = re.match(r"(?:croncord[-_=])?0\.(\d+)", release)
-    return found is not None and int(found[1]) < minor
+    return int(found[1]) if found else None
 
 
 class ActionModule(ActionBase):
@@ -506,9 +505,4 @@ class ActionModule(ActionBase):
         has_files = (directory / "ca.key").exists() and (directory / "ca.pem").exists()
         ca = wanted["ca_cert"] or ((directory / "ca.pem").read_text() if has_files else "")
         source = "croncord_tls_ca_cert" if wanted["ca_cert"] else str(directory)
-        plan = Plan(node, cluster, {**wanted, "ca": ca, "ca_source": source})
-        result = plan.result()
-        if plan.omitted:
-            names = ", ".join(plan.omitted)
-            self._display.warning(f"{wanted['release']} does not have these settings: {names}")
-        return result
+        return Plan(node, cluster, {**wanted, "ca": ca, "ca_source": source}).result()

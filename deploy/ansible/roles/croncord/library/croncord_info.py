@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_api import level_of, send
+from ..module_utils.croncord_api import send
 from ..module_utils.croncord_files import (
     UNIT_FILE,
     account_of,
@@ -217,7 +217,9 @@ def _cluster(data_dir: Path) -> dict[str, Any]:
         return {}  # it has just stopped; another member can answer
     fields = ("name", "role", "state", "http", "credential")
     nodes = [{field: node.get(field) for field in fields} for node in cluster["nodes"]]
-    return {"leader": cluster["leader"], "level": level_of(cluster), "nodes": nodes}
+    # A cluster that reports no feature level is at the lowest, and the plan must refuse it.
+    level = cluster["level"]["agreed"] if "level" in cluster else 1
+    return {"leader": cluster["leader"], "level": level, "nodes": nodes}
 
 
 def _conflict(unit: dict[str, str], node: dict[str, Any], config_file: Path) -> str:

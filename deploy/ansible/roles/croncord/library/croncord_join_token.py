@@ -3,7 +3,7 @@
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_api import ARGUMENTS, KEYS_LEVEL, LocalApi, level_change, level_of
+from ..module_utils.croncord_api import ARGUMENTS, LocalApi, level_change
 
 DOCUMENTATION = """
 module: croncord_join_token
@@ -23,11 +23,14 @@ def main() -> None:
     module = AnsibleModule({**ARGUMENTS, "terms": {"type": "dict", "required": True}})
     api, terms = LocalApi(module), module.params["terms"]
     cluster = api.wait_for_cluster(level_change)
-    body = {"role": terms["role"], "expires_seconds": EXPIRES_SECONDS}
-    if level_of(cluster) >= KEYS_LEVEL:
-        body |= {"name": terms["name"], "only_for": terms["only_for"] or []}
-        if terms["role"] == "worker":
-            body["labels"] = terms["labels"] or {}
+    body = {
+        "name": terms["name"],
+        "role": terms["role"],
+        "only_for": terms["only_for"] or [],
+        "expires_seconds": EXPIRES_SECONDS,
+    }
+    if terms["role"] == "worker":
+        body["labels"] = terms["labels"] or {}
     members = [it for it in cluster["nodes"] if it["role"] != "worker" and it["state"] != "down"]
     module.exit_json(
         changed=True,

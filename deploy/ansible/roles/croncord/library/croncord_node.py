@@ -326,8 +326,7 @@ class Node:
             self._run("systemctl", "daemon-reload")
             return
         serve = [self._program, "serve", "--config", str(self._config_file)]
-        # 2: release 0.1.0 has no such option.
-        self._run("runuser", "-u", self._plan["user"], "--", *serve, "--check-config", accept=2)
+        self._run("runuser", "-u", self._plan["user"], "--", *serve, "--check-config")
         if not UNIT_FILE.exists() and not Path("/usr/lib/systemd/system", UNIT).exists():
             UNIT_FILE.write_text(self._run("env", "-i", *serve, "--print-unit"))
         self._run("systemctl", "daemon-reload")
@@ -336,8 +335,7 @@ class Node:
                 f"A drop-in makes {UNIT} run `{command}`, so the role cannot choose the release. "
                 "Remove its ExecStart lines; see `systemctl cat croncord`."
             )
-        # 2: releases up to 0.5.0 have no such option.
-        self._run(self._program, "service", "--update-unit", accept=2)
+        self._run(self._program, "service", "--update-unit")
         self._run("systemctl", "reenable", UNIT)
 
     def _restart(self) -> str:
@@ -368,9 +366,9 @@ class Node:
             with self._access_to(file):
                 file.path.unlink(missing_ok=True)
 
-    def _run(self, *command: str, accept: int = 0) -> str:
+    def _run(self, *command: str) -> str:
         status, output, errors = self._module.run_command(list(command), cwd="/")
-        if status not in (0, accept):
+        if status:
             raise RuntimeError(f"`{' '.join(command)}` failed:\n{(errors or output).strip()}")
         return str(output)
 

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from ansible.module_utils.basic import AnsibleModule
 
-from ..module_utils.croncord_api import ARGUMENTS, KEYS_LEVEL, LocalApi, level_change, level_of
+from ..module_utils.croncord_api import ARGUMENTS, LocalApi, level_change
 
 DOCUMENTATION = """
 module: croncord_policy
@@ -66,8 +66,7 @@ def main() -> None:
 
 def _level_changes(module: AnsibleModule, api: LocalApi) -> list[Change]:
     holds = module.params["hold_level"]
-    level = None if holds is None else api.request("GET", "/cluster").get("level")
-    if level is None or bool(level["held_by"]) == holds:
+    if holds is None or bool(api.request("GET", "/cluster")["level"]["held_by"]) == holds:
         return []
     verb = "hold" if holds else "release"
     return [Change(f"{verb} the feature level", "POST", f"/cluster/{verb}-level")]
@@ -78,25 +77,17 @@ def _policy_changes(module: AnsibleModule, api: LocalApi) -> list[Change]:
     require_keys = module.params["require_keys"]
 
     def pending(cluster: dict[str, Any]) -> str:
-        if module.check_mode or level_of(cluster) < KEYS_LEVEL:
+        if module.check_mode:
             return level_change(cluster)
         return level_change(cluster) or unsettled_worker(cluster, wanted)
 
     cluster = api.wait_for_cluster(pending)
-    if module.params["hold_level"] and 0 < module.params["level_before"] < level_of(cluster):
+    level = cluster["level"]["agreed"]
+    if module.params["hold_level"] and 0 < module.params["level_before"] < level:
         module.fail_json(
-            f"The cluster moved to feature level {level_of(cluster)} before it could be held. "
+            f"The cluster moved to feature level {level} before it could be held. "
             "To roll back, you must restore a backup."
         )
-    if level_of(cluster) < KEYS_LEVEL:
-        is_needed = require_keys or any(node["only_for"] for node in wanted.values())
-        if is_needed and not module.check_mode:
-            module.fail_json(
-                "croncord_only_for and croncord_require_node_keys need cluster feature level "
-                f"{KEYS_LEVEL}, but the cluster is at feature level {level_of(cluster)}. Upgrade all "
-                "nodes and release the hold on the feature level, or remove these variables."
-            )
-        return []
     known = (node for node in cluster["nodes"] if node["name"] in wanted)
     changes = [change for node in known for change in node_changes(node, wanted[node["name"]])]
     if require_keys not in (None, api.request("GET", "/cluster/node-keys")["required"]):
@@ -132,7 +123,7 @@ def node_changes(node: dict[str, Any], wanted: dict[str, Any]) -> list[Change]:
     if tags is not None and set(tags) != set(node["only_for"]):
         text = f"change the reservation of {name}"
         changes.append(Change(text, "PUT", f"{path}/reservation", {"only_for": tags}))
-    if labels is not None and node.get("requested_labels") == labels:
+    if labels is not None and node["requested_labels"] == labels:
         text = f"accept the labels of {name}"
         changes.append(Change(text, "POST", f"{path}/accept", {"labels": labels}))
     return changes

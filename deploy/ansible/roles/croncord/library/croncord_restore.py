@@ -11,30 +11,20 @@ from typing import Any
 from ansible.module_utils.basic import AnsibleModule
 
 from ..module_utils.croncord_api import ARGUMENTS
-from ..module_utils.croncord_files import (
-    NODE_FILES,
-    as_owner_of,
-    copy_entries,
-    delete,
-    set_aside,
-    text_of,
-)
+from ..module_utils.croncord_files import NODE_FILES, as_owner_of, copy_entries, delete, text_of
 from ..module_utils.croncord_service import UNIT, wait_until_working
 
 DOCUMENTATION = """
 module: croncord_restore
 short_description: Restore a backup on the first member (internal to the role)
 description:
-  - A rehearsal restores into a temporary directory while the node runs. It works with every release,
-    and meets the same errors as the real restore, including a full disk.
+  - A rehearsal restores into a temporary directory while the node runs. It meets the same errors
+    as the real restore, including a full disk.
   - Otherwise the stopped node's data is moved aside, and put back unless the restored node becomes ready.
   - Returns C(terms), the labels and reservation of each other node in the backup.
 options:
   command: {description: The restore command with its options., type: list, elements: str, required: true}
   is_rehearsal: {description: Whether to discard the result., type: bool, default: false}
-  keeps_history:
-    description: From the rehearsal. The release can keep the run history of the node.
-    type: bool
   data_dir: {description: The data directory., type: path, required: true}
   seconds: {description: How long to wait for the node., type: int, default: 120}
 """
@@ -49,7 +39,6 @@ def main() -> None:
         {
             **ARGUMENTS,
             "command": {"type": "list", "elements": "str", "required": True},
-            "keeps_history": {"type": "bool"},
             "is_rehearsal": {"type": "bool", "default": False},
         },
         supports_check_mode=True,
@@ -57,14 +46,15 @@ def main() -> None:
     data_dir = Path(module.params["data_dir"])
     if module.params["is_rehearsal"]:
         try:
-            answer = _rehearse(module, data_dir)
+            _rehearse(module, data_dir)
         except (OSError, RuntimeError) as error:
             module.fail_json(f"The backup cannot be restored, so nothing was changed.\n{error}")
-        module.exit_json(changed=False, keeps_history="kept" in answer)
+        module.exit_json(changed=False)
     try:
-        answer, aside = _replace_data(module, data_dir)
+        answer = _restore(module, data_dir, "--replace-data")
     except (OSError, RuntimeError) as error:
         module.fail_json(str(error))
+    aside = Path(answer["replaced_dir"]) if answer["replaced_dir"] else None
     module.run_command(["systemctl", "start", UNIT])
     if failure := wait_until_working(module, is_worker=False):
         module.run_command(["systemctl", "stop", UNIT], check_rc=True)
@@ -81,27 +71,12 @@ def main() -> None:
     )
 
 
-def _replace_data(module: AnsibleModule, data_dir: Path) -> tuple[dict[str, Any], Path | None]:
-    """Return the command's result and the old data's directory. After an error, the data is back."""
-    if module.params["keeps_history"] or _interrupted_move(data_dir):
-        answer = _restore(module, data_dir, "--replace-data")
-        return answer, Path(answer["replaced_dir"]) if answer["replaced_dir"] else None
-    aside = set_aside(data_dir, keep=OWN_FILES)  # release 0.4 has no --replace-data
-    try:
-        with as_owner_of(data_dir):  # after a power failure, it must not start as an empty cluster
-            (data_dir / "restoring").touch(mode=0o600)
-        return _restore(module, data_dir), aside
-    except (OSError, RuntimeError):
-        put_back(aside, data_dir)
-        raise
-
-
 def _interrupted_move(data_dir: Path) -> str:
     """Return the subdirectory to which an unfinished --replace-data has moved the node's files."""
     return str(json.loads(text_of(data_dir / "restoring") or "{}").get("directory", ""))
 
 
-def _rehearse(module: AnsibleModule, data_dir: Path) -> dict[str, Any]:
+def _rehearse(module: AnsibleModule, data_dir: Path) -> None:
     scratch = data_dir / "replaced-rehearsal"  # the node leaves this prefix alone
     with as_owner_of(data_dir):
         delete(scratch)
@@ -111,7 +86,7 @@ def _rehearse(module: AnsibleModule, data_dir: Path) -> dict[str, Any]:
             moved = data_dir / _interrupted_move(data_dir)
             for name in OWN_FILES:
                 copy_entries((name,), moved if (moved / name).exists() else data_dir, scratch)
-        return _restore(module, scratch)
+        _restore(module, scratch)
     finally:
         with as_owner_of(data_dir):
             delete(scratch)

@@ -13,8 +13,6 @@ from urllib.error import HTTPError
 from ansible.module_utils.basic import AnsibleModule
 from ansible.module_utils.urls import open_url
 
-KEYS_LEVEL = 4
-"""The cluster feature level from which workers have their own keys."""
 ARGUMENTS = {
     "data_dir": {"type": "path", "required": True},
     "seconds": {"type": "int", "default": 120},
@@ -99,15 +97,10 @@ class LocalApi:
         time.sleep(0.5)
 
 
-def level_of(cluster: dict[str, Any]) -> int:
-    """Return the cluster feature level. The first release does not report one."""
-    return int(cluster.get("level", {}).get("agreed", 1))
-
-
 def level_change(cluster: dict[str, Any]) -> str:
     """Return a reason to wait if the cluster is about to raise its feature level."""
-    level = cluster.get("level")
-    if not level or level["held_by"] or level["nodes_below"] or level["agreed"] >= level["newest"]:
+    level = cluster["level"]
+    if level["held_by"] or level["nodes_below"] or level["agreed"] >= level["newest"]:
         return ""
     return f"the cluster has not moved to feature level {level['newest']} yet"
 

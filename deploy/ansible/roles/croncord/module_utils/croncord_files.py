@@ -130,11 +130,10 @@ def is_in_use(data_dir: Path) -> bool:
     return False
 
 
-def set_aside(data_dir: Path, keep: tuple[str, ...] = ()) -> Path | None:
+def set_aside(data_dir: Path) -> Path | None:
     """Move the node's files into a new subdirectory, which also works on a mount point.
 
-    The files in `keep` are copied instead. This includes `RUN_FILES`, so it is only for an
-    uninstallation, and for releases without autonomous jobs.
+    This includes `RUN_FILES`, so it is only for an uninstallation.
     """
     names = (*RUN_FILES, *NODE_FILES)
     if not any(os.path.lexists(data_dir / name) for name in names):
@@ -142,9 +141,8 @@ def set_aside(data_dir: Path, keep: tuple[str, ...] = ()) -> Path | None:
     target = data_dir / f"replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     with as_owner_of(data_dir):
         target.mkdir(mode=0o700)
-        copy_entries(keep, data_dir, target)
         for name in names:
-            if name not in keep and os.path.lexists(data_dir / name):
+            if os.path.lexists(data_dir / name):
                 (data_dir / name).rename(target / name)
     return target
 

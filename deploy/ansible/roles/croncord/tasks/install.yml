@@ -124,7 +124,6 @@
       changed_when: true
       when: croncord_pip_is_locked | bool
 
-    # Releases before 0.5 have none.
     - name: Find the lock file
       ansible.builtin.command:
         argv:
@@ -140,7 +139,7 @@
     - name: Install CronCord and its dependencies
       ansible.builtin.command:
         argv: "{{ croncord_pip + croncord_pip_source + [croncord_pip_what] }}"
-      environment: "{{ croncord_pip_constraints if croncord_lock_file.stdout | default('') else {} }}"
+      environment: "{{ croncord_pip_constraints if croncord_pip_is_locked | bool else {} }}"
       register: croncord_pip_result
       changed_when: true
       failed_when: croncord_pip_result.rc != 0 and not (croncord_wheelhouse and 'No matching distribution' in croncord_pip_result.stderr)

@@ -33,8 +33,7 @@
         argv: "{{ croncord_staying[0].program + ['node', 'remove', croncord_leaving] + (['--force'] if croncord_force | bool else []) }}"
       throttle: 1
       register: croncord_left
-      # The wording depends on the cluster feature level: "runs in hand" below 4, "active runs" from 4.
-      until: croncord_left.stderr is not search('runs in hand|active runs')
+      until: croncord_left.stderr is not search('active runs')
       retries: "{{ croncord_drain_seconds | int // 5 }}"
       delay: 5
       changed_when: true

@@ -48,24 +48,25 @@
     fail_msg: "{{ croncord_found.conflict or 'A restore needs hosts with a cluster. Run site.yml first.' }}"
     quiet: true
 
-- name: Check that the release has `croncord join`, which 0.4 added
-  ansible.builtin.command:
-    argv: "{{ croncord_found.program + ['join', '--help'] }}"
-  changed_when: false
-  check_mode: false
-
-- name: Read the release of the workers
+- name: Read the release of the node
   ansible.builtin.command:
     argv: "{{ croncord_found.program + ['--version'] }}"
-  register: croncord_worker_release
+  register: croncord_node_release
   changed_when: false
   check_mode: false
-  when: croncord_found.was == 'worker'
 
-# A worker runs its autonomous jobs until it joins again. Before 0.7, it then forgets them, and could repeat a run.
+- name: Check that the role supports the release
+  ansible.builtin.assert:
+    that: croncord_node_release.stdout is not search(' 0[.][0-6][.]')
+    fail_msg: >-
+      A restore needs CronCord 0.7.0 or newer on every host, but this host has {{ croncord_node_release.stdout }}.
+      Upgrade it, or use the playbooks of that release.
+    quiet: true
+
+# A worker runs its autonomous jobs until it joins again.
 - name: Choose the nodes that must stop
   ansible.builtin.set_fact:
-    croncord_must_stop: "{{ croncord_found.was != 'worker' or croncord_worker_release.stdout is search(' 0[.][0-6][.]') }}"
+    croncord_must_stop: "{{ croncord_found.was != 'worker' }}"
 
 - name: Restore the first member
   vars:
@@ -96,7 +97,6 @@
         command: "{{ croncord_restore_command }}"
         data_dir: "{{ croncord_data_dir }}"
         is_rehearsal: true
-      register: croncord_rehearsal
       when: inventory_hostname == croncord_first
 
     - name: Stop the members of the old cluster
@@ -113,7 +113,6 @@
         command: "{{ croncord_restore_command }}"
         data_dir: "{{ croncord_data_dir }}"
         seconds: "{{ croncord_ready_seconds }}"
-        keeps_history: "{{ croncord_rehearsal.keeps_history }}"
       register: croncord_restored
       ignore_errors: true
       when:

@@ -68,6 +68,7 @@ croncord_wanted:
   name: "{{ croncord_name }}"
   role: "{{ croncord_role }}"
   release: "{{ croncord_wanted_release }}"
+  holds_level: "{{ croncord_holds }}"
   run_as: "{{ croncord_run_as }}"
   only_for: "{{ croncord_only_for }}"
   force: "{{ croncord_force | bool }}"
