@@ -1,6 +1,5 @@
 """The release check's runner, as a real process with small steps, and its list of steps."""
 
-import ast
 import os
 import re
 import signal
@@ -12,10 +11,8 @@ import pytest
 import yaml
 
 from tests import ROOT
-from tests.previous_release.__main__ import edited_tests, plan_of
 from tests.release_check.__main__ import STEPS
 from tests.support.nodes.fleet import wait_for
-from tests.support.releases import releases
 
 pytestmark = pytest.mark.heavy
 
@@ -172,14 +169,6 @@ def test_steps_have_distinct_names_and_name_paths_that_exist():
     assert len({it.name for it in STEPS}) == len(STEPS)
     paths = {path for it in STEPS for path in re.findall(r"tests/[\w/.]+", it.command)}
     assert [it for it in paths if not (ROOT / it).exists()] == []
-
-
-def test_differences_from_the_latest_release_apply_to_its_tests():
-    release = next(it for it in releases() if it.level == 6)
-    plan = plan_of(release)
-    assert all((release.source / it).exists() for it in plan.paths("nodes"))
-    for path, text in edited_tests(release.source, plan).items():
-        assert ast.dump(ast.parse(text)) != ast.dump(ast.parse(path.read_text()))
 
 
 def test_weekly_workflow_runs_every_group():

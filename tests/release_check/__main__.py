@@ -6,7 +6,6 @@ import sys
 from dataclasses import replace
 
 from tests import ROOT
-from tests.previous_release.__main__ import SUITES
 from tests.release_check.runner import Step, main
 
 PYTHON = shlex.quote(sys.executable)
@@ -22,7 +21,6 @@ SPLIT_FILES = {
         "plug_of_the_leader or lost_everything or removed_one_by_one or what_was_removed"
     ],
     "tests/rollout/test_rollout_adoption.py": ["[pip] or [role]"],
-    "tests/rollout/test_rollout_apt_upgrade.py": ["from_0_5"],
     "tests/rollout/test_rollout_autonomous.py": ["lost_quorum", "wrong_clocks", "local_release"],
     "tests/rollout/test_rollout_discovery.py": [
         "odd_files or came_back or each_conflict",
@@ -32,6 +30,7 @@ SPLIT_FILES = {
         "entry-disabled or job-stopped",
         "result-in-transit or entry-restored",
     ],
+    "tests/rollout/test_rollout_old_cluster.py": ["by_playbook", "through_0_7"],
     "tests/rollout/test_rollout_workers.py": [
         "inventory_sets or wiped_worker or label_from",
         "inventory_sets or becomes_a_member or restored_cluster",
@@ -44,7 +43,7 @@ SPLIT_FILES = {
 }
 """The `-k` expressions of a long file's later steps. Its first step has all other tests."""
 PREPARING_TESTS = {
-    "tests/rollout/test_rollout_workers.py": ["keep_the_secret", "removes_the_secret"],
+    "tests/rollout/test_rollout_workers.py": ["killed_at_the_new_level"],
     "tests/kubernetes/test_lifecycle.py": ["notes_lead", "growing"],
 }
 """Later tests depend on these, so each step of the file repeats them."""
@@ -79,7 +78,7 @@ def files_of(suite, only_default=None):
 
 
 def guest_steps():
-    packages = "package package_13 package_0_5 package_0_5_13 latest_package latest_package_13"
+    packages = "package package_13 latest_package latest_package_13"
     yield Step("guest/build", f"{PYTHON} -m tests.testbed.builds {packages}")
     for debian in (12, 13):
         for it in files_of("guest"):
@@ -114,7 +113,6 @@ SLOW = f"{BY_TEST} -m slow"
 FRESH_SEEDS = f"{SLOW} tests/simulation -k fresh_seeds"
 MANY_SEEDS = f"{SLOW} -k thousands_of_seeds tests/simulation"
 OTHER_SEEDS = f"{SLOW} tests/simulation -k 'not (fresh_seeds or thousands_of_seeds)'"
-PREVIOUS = f"tests/with_cgroup.sh {PYTHON} -m tests.previous_release"
 TIMER_FILES = ("discovery-timers", "adopted-services", "adopted-updates")
 SOAK = f"{PYTHON} -m tests.soak"
 
@@ -129,22 +127,20 @@ STEPS = [
     Step("soaks/year", f"{SOAK}.year"),
     Step("slow/linearizability", f"CRONCORD_TEST_ROUNDS=1 {PYTEST} -m slow tests/linearizability"),
     Step("slow/packages", f"{PYTEST} -m slow tests/packages"),
-    Step("slow/upgrades", f"{PYTEST} -m slow tests/cluster/test_rolling_upgrade.py"),
-    *(Step(f"previous/{it}", f"{PREVIOUS} {it} {IN_PARALLEL}") for it in SUITES),
     *guest_steps(),
     *server_steps("guest", "shutdown"),
     Step(
         "rollout/build",
-        f"{PYTHON} -m tests.testbed.builds ansible package old_package package_0_5 latest_package",
+        f"{PYTHON} -m tests.testbed.builds ansible package latest_package package_0_3",
     ),
-    *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "role-restore"}),
+    *files_of("rollout", {"rollout", "adoption", "apt-upgrade", "old-cluster", "role-restore"}),
     *server_steps("rollout", "adoption", "migration", *TIMER_FILES),
     *files_of("hosts"),
     Step("kubernetes/build", f"{PYTHON} -m tests.containers.build_images"),
     *files_of("kubernetes", {"lifecycle", "recovery"}),
     *container_steps(),
     *optional(
-        *parts("slow/cluster", 4, f"{PYTEST} -m slow tests/cluster -k 'not test_rolling_upgrade'"),
+        *parts("slow/cluster", 4, f"{PYTEST} -m slow tests/cluster"),
         *parts("slow/processes", 3, f"{PYTEST} -m 'slow and cluster' tests/unit"),
         *parts("slow/unit", 4, f"{BY_TEST} -m 'slow and not cluster' tests/unit"),
         *parts("slow/browser-and-fuzzing", 2, f"{SLOW} tests/browser tests/hostile"),
