@@ -22,7 +22,7 @@ MEMBERS = ["croncord-0", "croncord-1", "croncord-2"]
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    """Installed with the chart of 0.5, and upgraded. Its UID has no account."""
+    """Installed with the latest release's chart, and upgraded. Its UID has no account."""
     installed = Release(
         "default",
         tmp_path_factory.mktemp("release"),
@@ -30,8 +30,7 @@ def release(tmp_path_factory):
         workers={"batch": {"replicas": 1}},
         podSecurityContext={"runAsUser": 54321},
     )
-    (earlier,) = (it for it in releases() if it.version.startswith("0.5."))
-    installed.apply("install", chart=earlier.source / "deploy/helm")
+    installed.apply("install", chart=releases()[-1].source / "deploy/helm")
     installed.wait_rollout()
     installed.connect()
     installed.cli("secret", "set", "GREETING", "--file", "-", input="hello")

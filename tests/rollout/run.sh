@@ -12,7 +12,7 @@
 #
 # The test of a Python upgrade needs micromamba, or a relocatable Python 3.13 in CRONCORD_TEST_PYTHON_13.
 #
-# CRONCORD_TEST_ANSIBLE, _WHEEL, _WHEELHOUSE, _PACKAGE, _OLD_PACKAGE and _OLD_WHEELHOUSE replace the builds of
+# CRONCORD_TEST_ANSIBLE, _WHEEL, _WHEELHOUSE, _PACKAGE and _LATEST_PACKAGE replace the builds of
 # tests/testbed/builds.py. To upgrade from another version, set CRONCORD_TEST_WHEEL to its wheel and
 # CRONCORD_TEST_NEXT_WHEEL to this version's.
 set -euo pipefail

@@ -1,4 +1,4 @@
-"""Clusters of release 0.4.0, made in each way, are upgraded with the collection and gain a worker.
+"""Clusters of the latest release, made in each way, are upgraded and gain a worker.
 
 The control node runs the commands of the manual.
 """
@@ -22,6 +22,7 @@ from tests.testbed import builds
 pytestmark = pytest.mark.slow
 
 HOSTS = 1
+LATEST = releases()[-1]
 USERS = {"pip": "root", "package": "croncord", "role": "root"}
 OWN_SETTINGS = "# the disk is small\noutput_bytes = 900000000\n"
 
@@ -69,7 +70,7 @@ def set_up_by_hand(members):
 def by_pip(control, members):
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as wheels:
-        wheels.add(builds.old_wheelhouse(), "wheelhouse")
+        wheels.add(builds.latest_wheelhouse(), "wheelhouse")
     for shell in members:
         shell.put("wheels.tar", archive.getvalue())
         shell("""
@@ -83,13 +84,13 @@ def by_pip(control, members):
 def by_package(control, members):
     command = f"{blocks('start/install.md', 'Install the package')[0]} --no-install-recommends"
     for shell in members:
-        shell.install(command, builds.old_package())
+        shell.install(command, builds.latest_package())
     set_up_by_hand(members)
 
 
 def by_role(control, members):
-    (old,) = (it.source / "deploy/ansible" for it in releases() if it.level == 4)
-    package = builds.old_package()
+    old = LATEST.source / "deploy/ansible"
+    package = builds.latest_package()
     for shell in members:  # the hosts have no mirror for the git that this package recommends
         shell("echo 'APT::Install-Recommends false;' >/etc/apt/apt.conf.d/offline")
     control.play(f"ansible-playbook -i my-hosts.yml {old}/site.yml -e croncord_package={package}")
@@ -116,7 +117,7 @@ def test_a_cluster_is_upgraded_and_gains_a_worker_without_losing_a_run(lab, meth
     wait_for_tick(shells)
     before = list(map(credentials, members))
     assert {it.split()[-1] for it in before} == {USERS[method]}
-    assert {node["version"][:3] for node in members[1].json("node list")} == {"0.4"}
+    assert all(LATEST.name in node["version"] for node in members[1].json("node list"))
 
     control.play(blocks("operate/ansible.md", "Take over an existing cluster")[0])
     control.list_hosts(members, [worker])
@@ -149,7 +150,7 @@ def test_a_single_member_keeps_its_feature_level_during_a_held_upgrade(lab, tmp_
     upgrade = blocks("operate/ansible.md", "Upgrade")[0]
     control.play(f"{upgrade} -e croncord_hold_level=true")
     level = member.json("cluster status")["level"]
-    assert level["newest"] > level["agreed"] == 4
+    assert level["newest"] > level["agreed"] == LATEST.level
 
 
 def test_hosts_of_two_clusters_are_refused_before_any_change(lab, tmp_path):

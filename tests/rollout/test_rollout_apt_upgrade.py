@@ -1,15 +1,11 @@
-"""A busy three-host cluster of the latest release, or of 0.5.0, is upgraded with `apt install` alone.
+"""A busy three-host cluster of the latest release is upgraded with `apt install` alone.
 
 The fixture performs the upgrade. The tests judge it by what the scripts wrote and what the channels
 received, and run in the order in which they stand here.
-
-One loss is accepted, and printed with `-s`: a leader of 0.5.0 records every-node runs as missed once
-a restart has lasted five seconds, as on an overloaded machine.
 """
 
 import json
 import shlex
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
@@ -28,17 +24,9 @@ from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
-LEVEL_OF_0_5 = 5
-OLD_RELEASES = {
-    "from_latest": (releases()[-1].level, builds.latest_package),
-    "from_0_5": (LEVEL_OF_0_5, builds.package_0_5),
-}
-"""The feature level and the package of each."""
 SECOND = timedelta(seconds=1)
 ON_TIME = 15 * SECOND
 """The longest delay of a start, not counting restarts."""
-DOWN_AFTER = 4 * SECOND
-"""A node is down five seconds after its last report, which it sends every second."""
 NOTE = b"""#!/bin/sh
 run=${CRONCORD_RUN_ID:-none}  # the service of an adopted timer has no run ID
 echo "$1 $CRONCORD_NOMINAL_TIME $(date -u +%FT%T.%6NZ) $run $(id -un)" >>/var/lib/starts
@@ -59,6 +47,7 @@ ACKNOWLEDGED = {
     "known-repeating": "--schedule '@every 10s'",
 }
 """Jobs that never succeed, and whose failures are acknowledged before the upgrade."""
+ACKNOWLEDGMENT_NOTE = "Known fault"
 CHANNELS = {"chat": "slack", "hook": "webhook"}
 SLOW_START = """
 mkdir -p /run/systemd/system/croncord.service.d
@@ -84,15 +73,12 @@ class Restart(NamedTuple):
     node: str
     stopped_at: datetime
     ready_at: datetime
-    seen_up_at: datetime
-    has_old_leader: bool
 
 
 class Cluster:
     """node1 and node2 run as root, which adoption needs. node3 runs as the package's user."""
 
-    def __init__(self, lab, old_level):
-        self.old_level = old_level
+    def __init__(self, lab):
         self.hosts = [Shell(lab, host) for host in lab.hosts]
         self.first, self.adopting = self.hosts[0], self.hosts[:2]
         self.entries, self.entry_jobs = [], {}
@@ -100,10 +86,6 @@ class Cluster:
         self.phases = {}
         """When each phase began."""
         self.earlier_messages = {}
-        self.acknowledged, self.note = list(ACKNOWLEDGED), "Known fault"
-        if old_level == LEVEL_OF_0_5:  # it has no notes, and each new failure needs attention
-            self.acknowledged.remove("known-repeating")
-            self.note = ""
 
     def install_old_release(self, old):
         new = builds.package()
@@ -151,12 +133,12 @@ class Cluster:
         self.hosts[2]("touch /var/lib/fault")
         for name, options in FAILING.items():
             self.create(name, options, "test ! -e /var/lib/fault")
-        for name in self.acknowledged:
+        for name, options in ACKNOWLEDGED.items():
             # A chat would get further failures with the same cause only after ten minutes.
             script = f"echo ERROR: no {name.removeprefix('known-')} data; exit 1"
-            self.create(name, f"--node node3 {ACKNOWLEDGED[name]}", script)
+            self.create(name, f"--node node3 {options}", script)
         self.create("long", "--every-node", LONG)
-        for name in (*FAILING, *self.acknowledged, "long"):
+        for name in (*FAILING, *ACKNOWLEDGED, "long"):
             self.first(f"croncord job run {name}")
         self.create("paused", "--schedule '@every 10s' --expect-within 1m --paused")
         for name, (seconds, options) in PERIODIC.items():
@@ -184,7 +166,7 @@ class Cluster:
         self.wait_until_ready(host)
         self.wait_for_state(others[0], host, "up")
         stopped_at, ready_at = (unit_time(host, it) for it in ("ActiveExit", "ActiveEnter"))
-        self.restarts.append(Restart(host.name, stopped_at, ready_at, now(), not is_last))
+        self.restarts.append(Restart(host.name, stopped_at, ready_at))
 
     def wait_for_state(self, observer, host, state):
         def has_state():
@@ -272,28 +254,23 @@ def due_of(run):
     return datetime.fromisoformat(run["nominal_time"])
 
 
-@pytest.fixture(scope="module", params=OLD_RELEASES)
-def old_cluster(request, lab):
-    level, package = OLD_RELEASES[request.param]
-    if Shell(lab, lab.hosts[0])("command -v croncord || true").stdout:  # of the previous parameter
-        lab.down()
-        lab.up(3)
-    cluster = Cluster(lab, level)
-    cluster.install_old_release(package())
+@pytest.fixture(scope="module")
+def old_cluster(lab):
+    cluster = Cluster(lab)
+    cluster.install_old_release(builds.latest_package())
     cluster.phases["old release"] = now()
     in_parallel(lambda step: step(), [cluster.adopt, cluster.create_jobs])
     cluster.wait_for_periodic_runs()
     wait_for(lambda: len(cluster.starts("long")) == 3, 60, "the long runs")
-    failed = [*FAILING, *cluster.acknowledged]
+    failed = [*FAILING, *ACKNOWLEDGED]
 
     def have_alerted():
         return all(job in str(cluster.messages(it)) for job in failed for it in CHANNELS)
 
     wait_for(have_alerted, 120, "alerts")
     assert set(cluster.events()) == {("failure", it) for it in failed}
-    note = f"--note '{cluster.note}'" if cluster.note else ""
-    for job in cluster.acknowledged:
-        cluster.first(f"croncord failure acknowledge --job {job} {note}")
+    for job in ACKNOWLEDGED:
+        cluster.first(f"croncord failure acknowledge --job {job} --note '{ACKNOWLEDGMENT_NOTE}'")
     cluster.earlier_messages = {it: cluster.messages(it) for it in CHANNELS}
     return cluster
 
@@ -302,7 +279,7 @@ def old_cluster(request, lab):
 def cluster(old_cluster):
     cluster, first = old_cluster, old_cluster.first
     status = get(first, "/api/v1/cluster")
-    assert status["level"]["agreed"] == cluster.old_level
+    assert status["level"]["agreed"] == releases()[-1].level
     for host in sorted(cluster.hosts, key=lambda it: it.name == status["leader"]):
         cluster.phases[f"upgrade of {host.name}"] = now()
         cluster.upgrade(host)
@@ -324,47 +301,27 @@ def histories(cluster):
     return {job: cluster.history(job) for job in PERIODIC}
 
 
-@pytest.fixture(scope="module")
-def missed_by_old_leader(cluster, histories):
-    """The job of each run that is the accepted loss, by run ID."""
-    if cluster.old_level != LEVEL_OF_0_5:
-        return {}
-    return {
-        run["id"]: job
-        for job in EVERY_NODE
-        for run in histories[job]
-        for it in cluster.restarts
-        if it.has_old_leader and it.stopped_at + DOWN_AFTER < due_of(run) < it.seen_up_at + SECOND
-        if (run["state"], run["reason"], run["target"]) == ("missed", "node_down", it.node)
-    }
-
-
-def test_a_run_was_due_during_each_restart(cluster, missed_by_old_leader):
+def test_a_run_was_due_during_each_restart(cluster):
     starts = cluster.starts("each-second")
-    for node, stopped_at, ready_at, *_ in cluster.restarts:
+    for node, stopped_at, ready_at in cluster.restarts:
         count = sum(it.node == node and stopped_at < it.due < ready_at for it in starts)
         print(f"{node} restarted in {ready_at - stopped_at}, and ran {count} times of that period")  # noqa: T201
         assert count
-    print(f"missed by the leader of 0.5.0: {Counter(missed_by_old_leader.values())}")  # noqa: T201
 
 
 @pytest.mark.parametrize("job", PERIODIC)
-def test_each_scheduled_time_ran_once(cluster, histories, missed_by_old_leader, job):
+def test_each_scheduled_time_ran_once(cluster, histories, job):
     end, interval = cluster.phases["end"], PERIODIC[job][0] * SECOND
     starts = [it for it in cluster.starts(job) if it.due < end]
-    runs = [it for it in histories[job] if it["id"] not in missed_by_old_leader]
+    runs = histories[job]
     assert not [(it["nominal_time"], it["detail"]) for it in runs if it["state"] != "succeeded"]
     assert sorted((it.run, it.node) for it in starts) == sorted(
         (it["id"], it["node"]) for it in runs
     )
 
-    times = [(it.node, it.due) for it in starts]
-    times += [
-        (it["target"], due_of(it)) for it in histories[job] if it["id"] in missed_by_old_leader
-    ]
     names = [host.name for host in cluster.hosts]
     for nodes in [[it] for it in names] if job in EVERY_NODE else [names]:
-        due = sorted(time for node, time in times if node in nodes)
+        due = sorted(it.due for it in starts if it.node in nodes)
         assert {later - earlier for earlier, later in pairwise(due)} == {interval}
         assert due[0] < cluster.restarts[0].stopped_at
         assert due[-1] >= end - interval
@@ -424,18 +381,17 @@ def test_the_upgrade_has_opened_no_problem_and_closed_none(cluster):
     found = [(it["kind"], it["name"]) for it in problems if not it["acknowledged_by"]]
     assert sorted(found) == sorted(expected)
     acknowledged = {it["name"]: it["note"] for it in problems if it["acknowledged_by"]}
-    assert acknowledged == dict.fromkeys(cluster.acknowledged, cluster.note)
+    assert acknowledged == dict.fromkeys(ACKNOWLEDGED, ACKNOWLEDGMENT_NOTE)
 
 
-def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_old_leader):
+def test_channels_got_only_true_alerts_and_their_recoveries(cluster):
     cluster.hosts[2]("rm /var/lib/fault; croncord failure rerun --all")
-    excused = set(missed_by_old_leader.values())
 
     def headlines(channel):
         found = (it["text"].splitlines()[0] for it in cluster.messages(channel))
         if channel == "hook":  # it gets an event for each failed run, also an acknowledged one
             found = (it for it in found if not it.startswith("CronCord: known-repeating failed"))
-        return [it for it in found if not any(f" {job} " in it for job in excused)]
+        return list(found)
 
     def have_recovered():
         return all(job in str(cluster.messages(it)) for job in FAILING for it in CHANNELS)
@@ -446,19 +402,16 @@ def test_channels_got_only_true_alerts_and_their_recoveries(cluster, missed_by_o
         expected.append(f"CronCord: {job} no longer matches its entry on {host.name}.")
     for channel in CHANNELS:
         assert sorted(headlines(channel)) == sorted(expected), channel
-    assert {event for event, job in cluster.events() if job in excused} <= {"missed", "recovery"}
     for it in (it for it in cluster.messages("hook") if it["job"]["name"] in FAILING):
         assert datetime.fromisoformat(it["problem_since"]) < cluster.restarts[0].stopped_at
 
 
-def test_doctor_warns_only_of_known_failures_and_adoptions_by_0_5(cluster):
+def test_doctor_warns_only_of_known_failures(cluster):
     cluster.first(f"croncord discover keep {shlex.join(cluster.canaries)} --yes")
-    assert {it["name"] for it in cluster.first.json("problem list")} == {*cluster.acknowledged}
+    assert {it["name"] for it in cluster.first.json("problem list")} == {*ACKNOWLEDGED}
     lines = cluster.first("croncord doctor").stdout.splitlines()
     # The hosts share this machine's disk.
     warnings = [it for it in lines if it.startswith("warn") and it.split()[1] != "disks"]
     (failing,) = [it for it in warnings if it.endswith("have not recovered yet")]
-    assert failing.count("(failed)") == len(cluster.acknowledged)
-    warnings.remove(failing)
-    assert len(warnings) == (cluster.old_level == LEVEL_OF_0_5), warnings
-    assert all("adopted before the upgrade" in it for it in warnings)
+    assert failing.count("(failed)") == len(ACKNOWLEDGED)
+    assert warnings == [failing]

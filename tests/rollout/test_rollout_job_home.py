@@ -53,7 +53,7 @@ def check_files(host):
 
 def test_an_upgrade_during_a_run_keeps_all_files(host):
     host.add_packages("podman", "uidmap")
-    old = builds.old_package()
+    old = builds.package_0_4()
     host.install(f"{INSTALL} --no-install-recommends", old)
     host("usermod --add-subuids 1000000-1065535 --add-subgids 1000000-1065535 croncord")
     host("croncord cluster init")

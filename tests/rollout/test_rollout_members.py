@@ -1,29 +1,23 @@
-"""A cluster that the first release's role made, in the hands of today's: upgraded, grown, shrunk.
+"""A cluster that the latest release's role has set up is upgraded, grows and shrinks.
 
 The tests build on each other and run in the order in which they stand here.
 """
-
-import re
-import subprocess
-import sys
 
 import pytest
 
 from tests.support.releases import releases
 from tests.support.system.ssh_hosts import wait_for
+from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
+LATEST = releases()[-1]
+
 
 @pytest.fixture(scope="module")
-def cluster(lab, tmp_path_factory):
-    """Three hosts as the role of the first release left them."""
-    first, wheels = releases()[0], tmp_path_factory.mktemp("first")
-    build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", wheels]
-    subprocess.run([*build, first.source], check=True)
-    (wheel,) = wheels.glob("*.whl")
-    playbooks = first.source / "deploy" / "ansible"
-    recap = lab.play("site.yml", wheel=wheel, playbooks=playbooks)
+def cluster(lab):
+    playbooks = LATEST.source / "deploy" / "ansible"
+    recap = lab.play("site.yml", wheel=builds.latest_wheel(), playbooks=playbooks)
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     answer = lab.call(lab.hosts[0], "POST", "/api/v1/jobs", {"name": "old", "script": "echo on\n"})
     assert answer.status == 201, answer
@@ -44,8 +38,7 @@ def members(lab):
     """Return the nodes that the first host knows, and see that the old job is there and all is well."""
     first = lab.hosts[0]
     assert lab.get(first, "/api/v1/jobs/old")["name"] == "old"
-    healthy = re.compile("Healthy|All is well")  # the second is from releases before 0.4.0
-    wait_for(lambda: healthy.search(lab.ssh(first, "croncord cluster status")), 60, "health")
+    wait_for(lambda: "Healthy" in lab.ssh(first, "croncord cluster status"), 60, "health")
     return [node["name"] for node in lab.get(first, "/api/v1/nodes")["items"]]
 
 
@@ -54,7 +47,11 @@ def test_an_upgrade_with_the_level_held_can_be_taken_back(cluster, wheel):
     old = release_of(cluster, first)
     play(cluster, "upgrade.yml", wheel=wheel, croncord_hold_level=True)
     level = cluster.get(first, "/api/v1/cluster")["level"]
-    assert (level["agreed"], level["nodes_below"], bool(level["held_by"])) == (1, [], True)
+    assert (level["agreed"], level["nodes_below"], bool(level["held_by"])) == (
+        LATEST.level,
+        [],
+        True,
+    )
     play(cluster, "upgrade.yml", croncord_release=old)
     assert {release_of(cluster, host) for host in cluster.hosts} == {old}
     assert members(cluster) == ["node1", "node2", "node3"]
@@ -65,7 +62,7 @@ def test_the_level_rises_once_it_is_released(cluster, wheel):
 
     def is_newest():
         level = cluster.get(cluster.hosts[0], "/api/v1/cluster")["level"]
-        return level["agreed"] == level["newest"] > 1
+        return level["agreed"] == level["newest"] > LATEST.level
 
     wait_for(is_newest, 30, "the newest level")
     assert members(cluster) == ["node1", "node2", "node3"]

@@ -33,9 +33,7 @@ def serial(lab, host):
 
 
 def reloads(lab, host):
-    # The second wording is that of releases before 0.4.0.
-    reloaded = "reloaded the TLS certificate|new connections use the certificate"
-    said = f"journalctl -u croncord | grep -cE '{reloaded}' || true"
+    said = "journalctl -u croncord | grep -c 'reloaded the TLS certificate' || true"
     return int(lab.ssh(host, said))
 
 

@@ -1,12 +1,10 @@
-"""Worker keys: three members and two workers of release 0.3.0 are upgraded while the workers run jobs.
+"""Three members and two workers of the latest release are upgraded while the workers run jobs.
 
 The tests build on each other and run in file order.
 """
 
 import json
 import shlex
-import subprocess
-import sys
 from collections import Counter
 from datetime import datetime, timedelta
 
@@ -15,19 +13,16 @@ import pytest
 from croncord.domain.feature_level import LEVEL
 from tests.support.releases import releases
 from tests.support.system.ssh_hosts import wait_for
+from tests.testbed import builds
 
 pytestmark = pytest.mark.slow
 
+LATEST = releases()[-1]
 JOB_SECRET = "value-of-the-job-secret"
 PERIODS = {"node4": 1, "node5": 2}
 """Seconds between the scheduled runs on each worker. The job on node5 uses the secret."""
 
 KILL = "systemctl kill --kill-whom=main --signal=KILL croncord && touch /var/tmp/killed"
-KILL_WORKER_WITH_NEW_KEY = f"""
-python3 -c 'import os, time
-while not os.path.exists("/var/lib/croncord/worker.key"): time.sleep(0.005)'
-{KILL}
-"""
 KILL_LEADER_AT_NEW_LEVEL = f"""
 journalctl --follow --lines=0 --unit=croncord | (grep -q 'feature level is now {LEVEL}' && {KILL})
 """
@@ -114,14 +109,11 @@ class Deployment:
         assert files == ["ansible.json", "ca.pem", "croncord.toml"]
 
 
-def deploy_old_release(lab, directory):
+def deploy_latest_release(lab, directory):
     lab.up(5)
     deployment = Deployment(lab, directory)
-    old = next(release for release in releases() if release.level == 3)
-    build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", directory]
-    subprocess.run([*build, old.source], check=True)
-    (wheel,) = directory.glob("*.whl")
-    deployment.play("site.yml", wheel=wheel, playbooks=old.source / "deploy" / "ansible")
+    playbooks = LATEST.source / "deploy" / "ansible"
+    deployment.play("site.yml", wheel=builds.latest_wheel(), playbooks=playbooks)
     deployment.call("PUT", "/secrets/DB", {"value": JOB_SECRET})
     for name, period in PERIODS.items():
         job = {
@@ -139,36 +131,28 @@ def deploy_old_release(lab, directory):
 
 @pytest.fixture(scope="module")
 def deployment(lab, tmp_path_factory):
-    return deploy_old_release(lab, tmp_path_factory.mktemp("workers"))
+    return deploy_latest_release(lab, tmp_path_factory.mktemp("workers"))
 
 
-def test_workers_keep_the_secret_while_the_level_is_held_and_can_roll_back(deployment, wheel):
+def test_members_and_workers_roll_back_while_the_level_is_held(deployment, wheel):
     lab = deployment.lab
     old = lab.ssh(deployment.first, "readlink /opt/croncord/current").strip()
     deployment.play("upgrade.yml", wheel=wheel, croncord_hold_level=True)
-    assert deployment.level() == 3
+    assert deployment.level() == LATEST.level
     deployment.play("upgrade.yml", croncord_release=old.rpartition("/")[2])
     assert {lab.ssh(host, "readlink /opt/croncord/current").strip() for host in lab.hosts} == {old}
     deployment.assert_each_tick_ran_once()
 
 
-def test_upgrade_removes_the_secret_from_workers_despite_kills_and_loses_no_run(deployment, wheel):
-    lab, killed = deployment.lab, deployment.workers[1]
-    copies = (
-        "cp -a /etc/croncord /etc/croncord.bak; mkdir -p /var/lib/croncord.bak; "
-        "cp /etc/croncord/secret /var/lib/croncord.bak/cluster.secret"
-    )
-    lab.ssh(killed, copies)
-    assert len(deployment.files_containing(killed, deployment.secret())) == 3
-    killers = dict.fromkeys(deployment.members, KILL_LEADER_AT_NEW_LEVEL)
-    for host, script in (killers | {killed: KILL_WORKER_WITH_NEW_KEY}).items():
+def test_upgrade_loses_no_run_if_the_leader_is_killed_at_the_new_level(deployment, wheel):
+    lab = deployment.lab
+    script = KILL_LEADER_AT_NEW_LEVEL
+    for host in deployment.members:
         lab.ssh(host, f"nohup sh -c {shlex.quote(script)} </dev/null >/var/tmp/killer.log 2>&1 &")
 
     deployment.play("upgrade.yml", wheel=wheel, croncord_hold_level=False)
 
-    were_killed = {host for host in lab.hosts if lab.ssh(host, "find /var/tmp -name killed")}
-    assert killed in were_killed
-    assert were_killed.intersection(deployment.members)
+    assert any(lab.ssh(host, "find /var/tmp -name killed") for host in deployment.members)
     assert deployment.level() == LEVEL
     for host in deployment.workers:
         deployment.assert_only_has_key(host)

@@ -3,7 +3,7 @@
     python -m tests.testbed.builds NAME...
 
 prints the path of each build. They are stored in CRONCORD_TEST_WORK (build/testbed).
-A variable such as CRONCORD_TEST_WHEEL or CRONCORD_TEST_OLD_PACKAGE replaces the build of that name.
+A variable such as CRONCORD_TEST_WHEEL or CRONCORD_TEST_LATEST_PACKAGE replaces the build of that name.
 """
 
 import argparse
@@ -19,13 +19,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests import ROOT
-from tests.support.releases import releases
+from tests.support.releases import Release, releases
 
 WORK = Path(os.environ.get("CRONCORD_TEST_WORK") or ROOT / "build/testbed").absolute()
 LOCK_FILE = ROOT / "constraints.txt"
-OLD_COMMIT = "9111ae15fd187b8780b36c6b2183ee3f3d4c96db"
-"""Release 0.4.0. The tests that install it are about that release, not about the latest."""
-COMMIT_0_5 = "7d01b1cc025354a405dc6f8a99bb88c68f34475e"
 BUILDS: dict[str, Callable[[], Path]] = {}
 
 
@@ -113,34 +110,42 @@ def _wheelhouse(name: str, python: str) -> Path:
 
 
 @_replaceable
-def old_package() -> Path:
-    return _only(_old(), "*.deb")
+def package_0_3() -> Path:
+    """Its cluster has the files of the older role, and workers with the cluster secret."""
+    return _package_of("0.3")
 
 
 @_replaceable
-def old_wheelhouse() -> Path:
-    return _old() / "wheelhouse"
+def package_0_4() -> Path:
+    """Its jobs leave their files in the data directory."""
+    return _package_of("0.4")
 
 
 @_replaceable
-def package_0_5() -> Path:
-    return _only(_release("0.5-debian-12", COMMIT_0_5, 12), "*.deb")
-
-
-@_replaceable
-def package_0_5_13() -> Path:
-    return _only(_release("0.5-debian-13", COMMIT_0_5, 13), "*.deb")
+def package_0_7() -> Path:
+    """It brings an older cluster to feature level 7 with a rolling upgrade."""
+    return _package_of("0.7")
 
 
 @_replaceable
 def latest_package() -> Path:
     """The package of the latest release."""
-    return _only(_release("latest-debian-12", releases()[-1].commit, 12), "*.deb")
+    return _only(_latest(12), "*.deb")
 
 
 @_replaceable
 def latest_package_13() -> Path:
-    return _only(_release("latest-debian-13", releases()[-1].commit, 13), "*.deb")
+    return _only(_latest(13), "*.deb")
+
+
+@_replaceable
+def latest_wheel() -> Path:
+    return _only(_latest(12), "croncord-*.whl")
+
+
+@_replaceable
+def latest_wheelhouse() -> Path:
+    return _latest(12) / "wheelhouse"
 
 
 @_replaceable
@@ -157,19 +162,24 @@ def _current(debian: int) -> Path:
     return cached(f"debian-{debian}", _source, lambda it: _make_deb(ROOT, debian, it))
 
 
-def _old() -> Path:
-    return _release("old", OLD_COMMIT, 12)
+def _latest(debian: int) -> Path:
+    return _release(releases()[-1], debian)
 
 
-def _release(name: str, commit: str, debian: int) -> Path:
+def _package_of(version: str) -> Path:
+    (release,) = (it for it in releases() if it.version.startswith(f"{version}."))
+    return _only(_release(release, 12), "*.deb")
+
+
+def _release(release: Release, debian: int) -> Path:
     def build(directory: Path) -> None:
         source = directory / "source"
         _run("git", "clone", "--quiet", "--no-checkout", ROOT, source)
-        _run("git", "-C", source, "checkout", "--quiet", commit)
+        _run("git", "-C", source, "checkout", "--quiet", release.commit)
         _make_deb(source, debian, directory)
         shutil.rmtree(source)
 
-    return cached(name, lambda: commit, build)
+    return cached(f"{release.name}-debian-{debian}", lambda: release.commit, build)
 
 
 def _source() -> str:

@@ -37,7 +37,7 @@ def source(tmp_path):
     directory = tmp_path / "source"
     copy_build_files(directory)
     (directory / "croncord").mkdir()
-    declare(directory, "0.5.0.dev0")
+    declare(directory, "1.2.0.dev0")
     return directory
 
 
@@ -68,7 +68,7 @@ def test_full_clone_shallow_clone_and_archive_have_the_commit_time_in_utc(source
     run("git", "clone", "--depth=1", source.as_uri(), tmp_path / "shallow")
     for directory in (source, tmp_path / "shallow", unpack_archive(source, tmp_path / "archive")):
         printed = run(sys.executable, "-S", directory / "deploy/build_version.py", TZ="JST-9")
-        assert printed == f"0.5.0.dev20270303200203+g{name}\n"
+        assert printed == f"1.2.0.dev20270303200203+g{name}\n"
 
 
 def test_archive_inside_another_repository_has_its_own_version(source, tmp_path):
@@ -82,7 +82,7 @@ def test_archive_inside_another_repository_has_its_own_version(source, tmp_path)
 def test_clone_of_another_user_has_its_version(source, monkeypatch):
     name = commit(source)
     monkeypatch.setenv("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1")
-    assert build_version(source) == f"0.5.0.dev20270102030405+g{name}"
+    assert build_version(source) == f"1.2.0.dev20270102030405+g{name}"
 
 
 @pytest.mark.parametrize("file", ["croncord/new.py", "constraints.txt", "docs/new.md"])
@@ -100,20 +100,20 @@ def test_modified_clone_has_a_higher_version_that_depends_on_the_changes(source,
 
 
 def test_release_keeps_its_number_unless_it_is_modified(source):
-    declare(source, "0.5.0")
-    assert build_version(source) == "0.5.0"
+    declare(source, "1.2.0")
+    assert build_version(source) == "1.2.0"
     name = commit(source)
-    assert build_version(source) == "0.5.0"
+    assert build_version(source) == "1.2.0"
     (source / "croncord/new.py").touch()
-    assert build_version(source).startswith(f"0.5.0+g{name}.c")
+    assert build_version(source).startswith(f"1.2.0+g{name}.c")
 
 
 def test_copy_without_git_needs_an_explicit_version(source, tmp_path, monkeypatch):
     commit(tmp_path)  # a repository above the copy is not its own
     with pytest.raises(UnknownCommitError, match=r"a copy without \.git"):
         build_version(source)
-    monkeypatch.setenv("CRONCORD_BUILD_VERSION", "0.5.0.dev7")
-    assert build_version(source) == "0.5.0.dev7"
+    monkeypatch.setenv("CRONCORD_BUILD_VERSION", "1.2.0.dev7")
+    assert build_version(source) == "1.2.0.dev7"
 
 
 def test_clone_that_git_cannot_read_has_no_version(source, monkeypatch):
@@ -126,24 +126,24 @@ def test_clone_that_git_cannot_read_has_no_version(source, monkeypatch):
 
 
 def test_editable_install_reports_the_stamped_version_without_running_git(source):
-    assert imported_version(source) == "0.5.0.dev0"
+    assert imported_version(source) == "1.2.0.dev0"
     for time in ("2027-01-01T00:00:00Z", "2027-01-02T00:00:00Z"):
         commit(source, time)
         run(sys.executable, "-S", source / "deploy/build_version.py", "--stamp")
         assert imported_version(source) == build_version(source)
-    declare(source, "0.5.0")
-    assert imported_version(source) == "0.5.0"
+    declare(source, "1.2.0")
+    assert imported_version(source) == "1.2.0"
 
 
 @pytest.fixture
 def ascending_versions(source):
-    """Earlier builds that counted commits, and then each kind of build in the order of its source."""
-    versions = ["0.4.0.dev1065+g9111ae15", "0.5.0.dev0+cffffffff", "0.5.0.dev1102+gffffffff"]
+    """Each kind of build in the order of its source."""
+    versions = []
     for declared, time in [
-        ("0.5.0.dev0", "2026-12-31T23:59:59Z"),
-        ("0.5.0.dev0", "2027-01-01T00:00:00Z"),
-        ("0.5.0", "2027-01-01T00:00:01Z"),
-        ("0.6.0.dev0", "2027-01-01T00:00:02Z"),
+        ("1.2.0.dev0", "2026-12-31T23:59:59Z"),
+        ("1.2.0.dev0", "2027-01-01T00:00:00Z"),
+        ("1.2.0", "2027-01-01T00:00:01Z"),
+        ("1.3.0.dev0", "2027-01-01T00:00:02Z"),
     ]:
         declare(source, declared)
         commit(source, time)
@@ -167,7 +167,7 @@ def test_later_builds_sort_higher_for_dpkg(ascending_versions):
 
 @pytest.mark.full
 def test_editable_install_sdist_and_its_wheel_have_the_version_of_the_commit(source, tmp_path):
-    version = f"0.5.0.dev20270102030405+g{commit(source)}"
+    version = f"1.2.0.dev20270102030405+g{commit(source)}"
     run(*build_command("build_editable"), cwd=source, CRONCORD_COMPILED="0")
     assert imported_version(source) == version
     run(*build_command("build_sdist"), cwd=source)
