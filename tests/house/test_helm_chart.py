@@ -1,6 +1,7 @@
 """The rendered Helm chart. tests/kubernetes installs it."""
 
 import json
+import shutil
 import subprocess
 import tomllib
 from functools import cache
@@ -19,8 +20,8 @@ pytestmark = [pytest.mark.heavy, needs("helm")]
 CHART = ROOT / "deploy/helm"
 
 
-def template(*options):
-    command = ["helm", "template", "croncord", CHART, "--namespace", "jobs", *options]
+def template(*options, chart=CHART):
+    command = ["helm", "template", "croncord", chart, "--namespace", "jobs", *options]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -163,6 +164,31 @@ def test_openshift_can_choose_the_ids():
 def test_no_secret_is_generated_without_access_to_the_cluster():
     error = template("--set", "image=croncord,workers.batch.replicas=1").stderr
     assert "clusterSecret.existingSecret, tls.existingSecret, workerToken.existingSecret" in error
+
+
+@pytest.mark.parametrize(
+    ("running", "wanted", "is_refused"),
+    [
+        ("croncord:0.6.0", "croncord:0.8.0", True),
+        ("croncord:v0.5.0-1@sha256:ab12", "croncord:latest", True),
+        ("croncord:0.6.0", "croncord:0.7.0", False),
+        ("croncord:0.7.0", "croncord:0.8.0", False),
+        ("croncord:0.10.0", "croncord:0.11.0", False),
+        ("croncord:latest", "croncord:0.8.0", False),
+    ],
+)
+def test_a_rollout_that_would_stop_at_its_first_member_is_refused(
+    running, wanted, is_refused, tmp_path
+):
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    checks = chart / "templates/checks.yaml"
+    live = json.dumps({"spec": {"template": {"spec": {"containers": [{"image": running}]}}}})
+    lookup = 'lookup "apps/v1" "StatefulSet" $namespace $name'
+    checks.write_text(checks.read_text().replace(lookup, f"fromJson `{live}`"))
+    values = CHART / "examples/production.yaml"
+    done = template("--values", values, "--set", f"image={wanted}", chart=chart)
+    assert (done.returncode != 0) == is_refused, done.stderr
+    assert ("kubectl --namespace jobs delete statefulset croncord " in done.stderr) == is_refused
 
 
 @pytest.mark.parametrize(

@@ -56,3 +56,8 @@ app.kubernetes.io/component: member
 {{ include "croncord.scheme" . }}://localhost:8470
 {{- end -}}
 {{- end -}}
+
+{{/* The command that stops all members and keeps their volumes. The next `helm upgrade` starts them together. */}}
+{{- define "croncord.stopMembers" -}}
+kubectl --namespace {{ .Release.Namespace }} delete statefulset {{ include "croncord.name" . }} --cascade=foreground
+{{- end -}}

@@ -42,3 +42,14 @@
     {{- fail "Members that require TLS cannot reach members without it. First upgrade with tls.enabled=true and tls.mode=allow." }}
   {{- end }}
 {{- end }}
+
+{{- /*
+Below feature level 7, an upgraded member is not ready until a majority is upgraded, so a rollout would stop at its
+first pod. Helm cannot read the feature level, but a tag before 0.7 implies a lower one.
+*/}}
+{{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
+  {{- $running := (first .spec.template.spec.containers).image }}
+  {{- if and (regexMatch ":v?0[.][1-6][.][0-9][^/]*$" $running) (not (regexMatch ":v?0[.][1-7][.][0-9][^/]*$" $.Values.image)) }}
+    {{- fail (printf "The members run %s, but a rolling upgrade needs release 0.7.0 and feature level 7. Nothing was changed. Take a backup, stop all members with `%s`, and repeat this upgrade. The volumes stay. To roll back, you must restore the backup. For a rolling upgrade instead, first upgrade to the image of 0.7.0." $running (include "croncord.stopMembers" $)) }}
+  {{- end }}
+{{- end }}
