@@ -50,7 +50,7 @@ printf '%s\\n' LoadState=not-found ActiveState=inactive User= Environment=
 """
 
 
-def run(directory, script):
+def run(directory, script, *, status=0):
     path = f"{directory}/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
     environment = {"PATH": path, "HOME": str(directory), "LC_ALL": "C.UTF-8"}
     environment |= {"ANSIBLE_PYTHON_INTERPRETER": sys.executable, "ANSIBLE_PIPELINING": "1"}
@@ -63,7 +63,7 @@ def run(directory, script):
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == status, done.stdout + done.stderr
     return done.stdout + done.stderr
 
 
@@ -123,3 +123,15 @@ def test_the_archive_has_no_credentials_and_its_role_plans_valid_settings(checko
     assert ["\nNoNewPrivileges=yes\n" in it["unit"] for it in (member, worker)] == [False, True]
     assert root["unit"].split("[Service]")[1].split() == ["User=root"]
     assert "\nCapabilityBoundingSet=~CAP_SYS_BOOT\n" in confined["unit"]
+
+
+@pytest.mark.parametrize("playbook", ["site", "upgrade", "backup", "remove"])
+def test_a_leftover_node_role_stops_the_playbook_also_outside_the_limit(checkout, playbook):
+    hosts = {"n1": {}, "w1": {"croncord_node_role": "worker"}}
+    shared = {"ansible_connection": "local", "ansible_become": False, "croncord_version": "0.8.0"}
+    shared |= {f"croncord_{it}_dir": str(checkout / it) for it in ("config", "data", "install")}
+    (checkout / "hosts.json").write_text(json.dumps({"croncord": {"hosts": hosts, "vars": shared}}))
+    command = f"ansible-playbook -i hosts.json deploy/ansible/{playbook}.yml --check --limit n1"
+    output = run(checkout, command, status=2)
+    assert "Rename the variable to croncord_role" in output
+    assert "Inspect the node" not in output
