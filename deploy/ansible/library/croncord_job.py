@@ -152,7 +152,8 @@ class Cluster:
     def post(self, operation: str, body: dict[str, Any]) -> dict[str, Any]:
         deadline = time.monotonic() + self._timeout
         while True:
-            reasons, can_recover = [], False
+            reasons = []
+            can_recover = False
             for url in self._urls:
                 try:
                     return self._send(f"{url}/api/v1/jobs:{operation}", body)
@@ -219,7 +220,8 @@ def token_from_file() -> str:
 
 
 def desired_jobs(params: dict[str, Any]) -> dict[str, Any]:
-    name, definition = params["name"], params["definition"]
+    name = params["name"]
+    definition = params["definition"]
     if params["state"] == "absent":
         return {"delete": [name]}
     if not definition:
@@ -351,7 +353,8 @@ def main() -> None:
     try:
         token = module.params["token"] or token_from_file()
         module.no_log_values.add(token)
-        cluster, desired = Cluster({**module.params, "token": token}), desired_jobs(module.params)
+        cluster = Cluster({**module.params, "token": token})
+        desired = desired_jobs(module.params)
         change = planned_change(cluster, desired, is_check_mode=module.check_mode)
         is_changed = change["change"] != "unchanged"
         if is_changed and not module.check_mode:

@@ -27,7 +27,8 @@ _PEM = serialization.Encoding.PEM
 def load_or_create_ca(directory: Path) -> tuple[str, str]:
     """Return the certificate and key in `directory`. Raises OSError if one of them is missing."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    paths, lock = (directory / "ca.pem", directory / "ca.key"), os.open(directory, os.O_RDONLY)
+    paths = (directory / "ca.pem", directory / "ca.key")
+    lock = os.open(directory, os.O_RDONLY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)  # each host has its own process
         if not any(path.exists() for path in paths):
@@ -42,7 +43,9 @@ def load_or_create_ca(directory: Path) -> tuple[str, str]:
 
 def node_certificate(ca: tuple[str, str], args: dict[str, Any]) -> tuple[str, str] | None:
     """Return a new certificate and key, unless the present one still fits. Raises ValueError."""
-    name, hosts, days = args["name"], args["hosts"], int(args["days"])
+    name = args["name"]
+    hosts = args["hosts"]
+    days = int(args["days"])
     issuer = x509.load_pem_x509_certificate(ca[0].encode())
     key = serialization.load_pem_private_key(ca[1].encode(), password=None)
     if _public(key.public_key()) != _public(issuer.public_key()):
@@ -67,9 +70,11 @@ def node_certificate(ca: tuple[str, str], args: dict[str, Any]) -> tuple[str, st
 
 def _issue(name: str, days: int, names: list[Any], ca: tuple[Any, Any] | None) -> tuple[str, str]:
     """Return a node's certificate and key, or without `ca` those of a new CA."""
-    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(_UTC)
+    key = ec.generate_private_key(ec.SECP256R1())
+    now = datetime.now(_UTC)
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name[:64])])
-    is_ca, end = ca is None, now + timedelta(days=days)
+    is_ca = ca is None
+    end = now + timedelta(days=days)
     signer = ca[1] if ca else key
     usage = x509.KeyUsage(not is_ca, False, False, False, False, is_ca, is_ca, False, False)
     builder = (
@@ -140,7 +145,8 @@ class ActionModule(ActionBase):
     _requires_connection = False
 
     def run(self, tmp: None = None, task_vars: Any = None) -> dict[str, Any]:  # noqa: ARG002
-        args, directory = self._task.args, Path(self._task.args["tls_dir"])
+        args = self._task.args
+        directory = Path(self._task.args["tls_dir"])
         ca = (args["ca_cert"], args["ca_key"])
         try:
             if not any(ca) and self._task.check_mode and not (directory / "ca.key").exists():

@@ -54,8 +54,11 @@ class Plan:
     def __init__(
         self, node: dict[str, Any], cluster: dict[str, Any], wanted: dict[str, Any]
     ) -> None:
-        self._node, self._cluster, self._wanted = node, cluster, wanted
-        self._present, self._is_adopted = node["settings"], node["is_adopted"]
+        self._node = node
+        self._cluster = cluster
+        self._wanted = wanted
+        self._present = node["settings"]
+        self._is_adopted = node["is_adopted"]
         self._role = wanted["role"] or "auto"
         self._is_worker = self._role == "worker"
         self._extra = {key.replace("-", "_"): it for key, it in wanted["extra_settings"].items()}
@@ -153,7 +156,9 @@ class Plan:
             )
 
     def _check_host(self) -> None:
-        node, wanted, add = self._node, self._wanted, self._problems.append
+        node = self._node
+        wanted = self._wanted
+        add = self._problems.append
         if node["conflict"]:
             add(node["conflict"])
         if node["was"] and node["data_dir"] != wanted["data_dir"]:
@@ -248,7 +253,8 @@ class Plan:
         return {key.strip(): value.strip() for key, value in pairs}
 
     def _addresses(self) -> None:
-        wanted, settings = self._wanted, self._settings
+        wanted = self._wanted
+        settings = self._settings
         if not (self._is_adopted and self._is_kept):
             settings["name"] = wanted["name"]
         others = [it for name, it in self._cluster["nodes"].items() if name != wanted["name"]]
@@ -277,7 +283,8 @@ class Plan:
         for name in ("address", "raft_address"):
             parts[name] = f"[{parts[name]}]" if ":" in parts[name] else parts[name]
         scheme = "https" if self._wanted_tls() == "require" else "http"
-        found, url = {}, self._present.get("advertise_http")
+        found = {}
+        url = self._present.get("advertise_http")
         if url and self._wanted_tls() != self._present_tls():
             found["advertise_http"] = re.sub("^https?", scheme, url)
         if changed - {"raft_port"} or not self._node["has_settings"]:
@@ -290,7 +297,8 @@ class Plan:
 
     def _secret(self) -> None:
         """Write a secret only if the inventory gives it, or a member has it. Never generate one."""
-        wanted, node = self._wanted, self._node
+        wanted = self._wanted
+        node = self._node
         if self._credential == "key":
             self._settings |= dict.fromkeys(("secret_file", "accept_secret_file"))
             self._files.append({"path": self._path("bootstrap-token")})
@@ -318,7 +326,9 @@ class Plan:
 
     def _check_secret(self, secret: str) -> None:
         """Hosts restart in turn, so restarted nodes and the others must accept each other's secret."""
-        node, given, known = self._node, _digest(secret), self._cluster["secret_digests"]
+        node = self._node
+        given = _digest(secret)
+        known = self._cluster["secret_digests"]
         accepted = _digest(self._wanted["contents"]["accept_secret_file"] or "")
         own = node["secret_digest"]
         if not secret or (not own and known and given not in known):
@@ -348,7 +358,8 @@ class Plan:
 
     def _tls(self) -> str:
         """Return what croncord_certificate has to provide: `node`, `ca`, `ca_key` or nothing."""
-        node, settings = self._node, self._settings
+        node = self._node
+        settings = self._settings
         is_running_member = node["was"] == "member" and node["has_settings"]
         is_abrupt = {self._present_tls(), self._wanted_tls()} == {"no", "require"}
         if is_running_member and is_abrupt and not self._wanted["force"]:
@@ -380,7 +391,9 @@ class Plan:
 
     def _tls_kind(self) -> str:
         """Return who issues the certificates: `auto`, the `role`, the user (`own`), or `none`."""
-        wanted, cluster, wants_auto = self._wanted, self._cluster, self._extra.get("tls_auto")
+        wanted = self._wanted
+        cluster = self._cluster
+        wants_auto = self._extra.get("tls_auto")
         if not wanted["tls"]:
             return "none"
         was_placed = "tls_cert" in self._present and not self._node["has_role_certificate"]
@@ -422,7 +435,8 @@ class Plan:
             )
 
     def _auto_tls(self) -> str:
-        node, ca = self._node, self._cluster["ca"]
+        node = self._node
+        ca = self._cluster["ca"]
         lacks_ca = self._is_worker and self._is_kept and not node["ca"]
         if ca and (lacks_ca or not self._is_adopted):
             self._files.append({"path": self._path("ca.pem"), "content": ca})
@@ -435,7 +449,9 @@ class Plan:
         return "ca" if lacks_ca and not ca else ""
 
     def _auto_tls_of_member(self) -> str:
-        wanted, cluster, settings = self._wanted, self._cluster, self._settings
+        wanted = self._wanted
+        cluster = self._cluster
+        settings = self._settings
         settings |= {"tls_auto": True, "tls_cert": None, "tls_key": None}
         if "tls_cert" in self._present:
             settings["tls_ca"] = None

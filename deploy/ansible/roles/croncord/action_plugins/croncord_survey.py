@@ -71,13 +71,15 @@ class _Cluster:
     """The cluster that the hosts have, which may be none."""
 
     def __init__(self, hosts: list[Host], others: list[dict[str, Any]]) -> None:
-        self._hosts, self._others = hosts, others
+        self._hosts = hosts
+        self._others = others
         self.everyone = hosts + [_outside_host(it) for it in others if _was_inspected(it)]
         # A worker may be compromised, so only members are asked about the cluster.
         members = [it for it in self.everyone if not it["is_worker"]]
         witness = _witness(members)
         answer = witness["cluster"] if witness else _NO_ANSWER
-        self.leader, self.level = answer["leader"], answer["level"]
+        self.leader = answer["leader"]
+        self.level = answer["level"]
         self.nodes = {node["name"]: node for node in answer["nodes"]}
         self.removed = [it["host"] for it in self.everyone if _is_removed(it, witness)]
         self.existing = [
@@ -285,7 +287,8 @@ def turns(hosts: list[Host], leader: str | None) -> list[list[str]]:
     found = [[it["host"]] for it in alone]
     workers = sorted((it for it in hosts if [it["host"]] not in found), key=lambda it: it["host"])
     batch = workers[0]["batch"] if workers else []
-    sizes, total = list(batch) if isinstance(batch, list) else [batch], len(workers)
+    sizes = list(batch) if isinstance(batch, list) else [batch]
+    total = len(workers)
     while workers:
         size = str(sizes.pop(0) if len(sizes) > 1 else sizes[0])
         count = max(1, total * int(size[:-1]) // 100) if size.endswith("%") else int(size)

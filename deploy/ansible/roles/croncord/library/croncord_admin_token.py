@@ -29,7 +29,8 @@ def main() -> None:
         },
         supports_check_mode=True,
     )
-    api, token = LocalApi(module), module.params["token"].strip()
+    api = LocalApi(module)
+    token = module.params["token"].strip()
     is_accepted = bool(token and api.request("GET", "/cluster", token=token, also_accept=401))
     if is_accepted or module.check_mode or not module.params["replace"]:
         module.exit_json(is_accepted=is_accepted)

@@ -50,7 +50,8 @@ def main() -> None:
     )
     data_dir = Path(module.params["data_dir"])
     if module.params["state"] == "aside":
-        is_changed, left = set_aside(data_dir) is not None, old_data(data_dir)
+        is_changed = set_aside(data_dir) is not None
+        left = old_data(data_dir)
     else:
         is_changed, left = delete_node(data_dir, Path(module.params["config_dir"]))
     places = {data_dir / "backups", data_dir / (module.params["backup_dir"] or "backups")}

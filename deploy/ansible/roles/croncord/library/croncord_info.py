@@ -88,7 +88,8 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
     configured = Path(settings.get("data_dir", "/var/lib/croncord"))
     if _former_role(configured) or ("data_dir" in settings and not _former_role(data_dir)):
         data_dir = configured
-    was, identity = _former_role(data_dir), _json(data_dir / "node.json")
+    was = _former_role(data_dir)
+    identity = _json(data_dir / "node.json")
     record = _json(config_dir / "ansible.json")
     is_older = is_from_older_role(config_file)
     is_adopted = not is_older and record.get("is_adopted", bool(was))
@@ -185,8 +186,10 @@ def _kept(settings: dict[str, Any], identity: dict[str, Any], was: str) -> dict[
 
 
 def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> dict[str, Any]:
-    unit, data_dir = unit_state(module), Path(node["data_dir"])
-    is_loaded, user = unit["LoadState"] == "loaded", ""
+    unit = unit_state(module)
+    data_dir = Path(node["data_dir"])
+    is_loaded = unit["LoadState"] == "loaded"
+    user = ""
     if is_loaded and (node["was"] or node["is_managed"]):
         user = unit["User"] or "root"
     elif node["was"]:
@@ -226,7 +229,8 @@ def _conflict(unit: dict[str, str], node: dict[str, Any], config_file: Path) -> 
     """Return why the role would not control this node by editing `config_file`."""
     if unit["LoadState"] == "masked":
         return "croncord.service is masked. Run `systemctl unmask croncord`."
-    command, environment = unit["command"], unit["Environment"]
+    command = unit["command"]
+    environment = unit["Environment"]
     is_own = node["is_managed"]
     if command and not is_own and not command.endswith(f" serve --config {config_file}"):
         return (

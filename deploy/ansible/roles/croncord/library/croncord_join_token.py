@@ -21,7 +21,8 @@ EXPIRES_SECONDS = 900
 def main() -> None:
     """Run the module."""
     module = AnsibleModule({**ARGUMENTS, "terms": {"type": "dict", "required": True}})
-    api, terms = LocalApi(module), module.params["terms"]
+    api = LocalApi(module)
+    terms = module.params["terms"]
     cluster = api.wait_for_cluster(level_change)
     body = {
         "name": terms["name"],

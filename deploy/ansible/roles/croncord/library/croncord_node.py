@@ -88,7 +88,8 @@ class File(NamedTuple):
             return not self.path.is_symlink() or str(self.path.readlink()) != self.link
         if not self.path.exists() or text_of(self.path).strip() != str(self.content).strip():
             return True
-        status, owner = self.path.stat(), account_of(self.owner)
+        status = self.path.stat()
+        owner = account_of(self.owner)
         group = account_of(self.group_of) if self.group_of else None
         has_group = group is None or status.st_gid == group.pw_gid
         has_owner = owner is not None and status.st_uid == owner.pw_uid
@@ -136,7 +137,8 @@ class Node:
     """One run of the module."""
 
     def __init__(self, module: AnsibleModule) -> None:
-        self._module, self._plan = module, module.params["node"]
+        self._module = module
+        self._plan = module.params["node"]
         self._data_dir = Path(module.params["data_dir"])
         self._config_file = Path(module.params["config_dir"], "croncord.toml")
         self._current = Path(module.params["install_dir"], "current")
@@ -147,7 +149,8 @@ class Node:
         self._pending = [file for file in self._files if file.differs()]
 
     def _wanted_files(self) -> list[File]:
-        plan, text = self._plan, text_of(self._config_file)
+        plan = self._plan
+        text = text_of(self._config_file)
         if is_from_older_role(self._config_file):
             text = text.partition("\n")[2]
         present = settings_in(text)
@@ -174,7 +177,8 @@ class Node:
         ]
 
     def run(self) -> dict[str, Any]:
-        params, unit = self._module.params, unit_state(self._module)
+        params = self._module.params
+        unit = unit_state(self._module)
         restarts = self._needs_restart(unit)
         must_enable = not self._is_new and unit["UnitFileState"] != "enabled"
         is_incomplete = must_enable or self._lacks_backup_dir()
@@ -242,7 +246,8 @@ class Node:
 
     def _provide_backup_dir(self) -> None:
         """Give it to the service user, unless it has other files. Raises OSError, RuntimeError."""
-        directory, user = Path(self._plan["backup_dir"]), pwd.getpwnam(self._plan["user"])
+        directory = Path(self._plan["backup_dir"])
+        user = pwd.getpwnam(self._plan["user"])
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         backups = automatic_backups(directory)
         is_shared = {*directory.iterdir()} - {*backups, directory / "lost+found"}
@@ -257,7 +262,8 @@ class Node:
 
     def _prepare_cluster(self) -> None:
         """Check that the cluster keeps its quorum without this node, and give up leadership."""
-        api, name = LocalApi(self._module), self._plan["name"]
+        api = LocalApi(self._module)
+        name = self._plan["name"]
         cluster = api.request("GET", "/cluster?stale=allow")
         voters = [it for it in cluster["nodes"] if it["role"] not in ("observer", "worker")]
         others = [it["http"] for it in voters if it["name"] != name]

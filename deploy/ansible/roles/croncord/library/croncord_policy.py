@@ -53,7 +53,8 @@ def main() -> None:
         },
         supports_check_mode=True,
     )
-    api, done = LocalApi(module), []
+    api = LocalApi(module)
+    done = []
     if module.params["reseal"] and not module.check_mode:
         api.request("POST", "/secrets:reseal")
     for step in (_level_changes, _policy_changes):
@@ -105,7 +106,8 @@ def unsettled_worker(cluster: dict[str, Any], wanted: dict[str, dict[str, Any]])
             return f"{node['name']} is not connected. See `systemctl status croncord` on its host."
         if node["credential"] != "key":
             return f"{node['name']} has no key yet."
-        labels, requested = wanted[node["name"]]["labels"], node["requested_labels"]
+        labels = wanted[node["name"]]["labels"]
+        requested = node["requested_labels"]
         reported = node["labels"] if requested is None else requested
         if labels not in (None, reported):
             return (
@@ -116,7 +118,9 @@ def unsettled_worker(cluster: dict[str, Any], wanted: dict[str, dict[str, Any]])
 
 
 def node_changes(node: dict[str, Any], wanted: dict[str, Any]) -> list[Change]:
-    name, labels, tags = node["name"], wanted["labels"], wanted["only_for"]
+    name = node["name"]
+    labels = wanted["labels"]
+    tags = wanted["only_for"]
     path = f"/nodes/{quote(name, safe='')}"
     changes = []
     # The reservation comes first, so that new labels never attract other teams' jobs.

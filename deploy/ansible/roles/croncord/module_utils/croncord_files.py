@@ -69,7 +69,9 @@ def settings_in(text: str) -> dict[str, Any]:
 
 def with_settings(text: str, settings: dict[str, Any]) -> str:
     """Set these settings, and delete those that are None. All other lines stay as they are."""
-    kept, statement, present = [], "", settings_in(text)
+    kept = []
+    statement = ""
+    present = settings_in(text)
     changed = {key: value for key, value in settings.items() if present.get(key) != value}
     if not changed:
         return text

@@ -54,8 +54,10 @@ def is_working(module: AnsibleModule, data_dir: Path, *, is_worker: bool) -> boo
 
 def wait_until_working(module: AnsibleModule, *, is_worker: bool) -> str:
     """Return why the node did not become ready, with the end of its log; empty if it did."""
-    seconds, data_dir = module.params["seconds"], Path(module.params["data_dir"])
-    deadline, restarts = time.monotonic() + seconds, int(unit_state(module)["NRestarts"])
+    seconds = module.params["seconds"]
+    data_dir = Path(module.params["data_dir"])
+    deadline = time.monotonic() + seconds
+    restarts = int(unit_state(module)["NRestarts"])
     while True:
         unit = unit_state(module)
         reason = _why_not_working(unit, data_dir, is_worker=is_worker)
