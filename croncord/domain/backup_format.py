@@ -3,12 +3,12 @@
 - file: CCBACKUP | frames
 - frame: kind (1) | items (4) | length (4) | CRC-32 of those and the body (4) | body (zlib)
 - kinds, in order: header, state, output, rows, audit, end; only header and end are required
-- a rows frame can have a second zlib stream with daily totals, which releases before 0.6 ignore
+- a rows frame can have a second zlib stream with daily totals
 
 The end frame has the frame count and the SHA-256 of all preceding bytes, which detects truncated or
 spliced files. `items` counts run records, audit entries or log bytes. Files are streamed in pieces
 of a few hundred kilobytes. A reader rejects a higher `FORMAT`. State, run records and audit entries
-use the nodes' storage formats, whose readers accept all older versions.
+use the nodes' storage formats; `croncord.upgrades` converts an old state.
 """
 
 import hashlib
@@ -80,7 +80,7 @@ class End(msgspec.Struct, frozen=True, kw_only=True):
     """Totals by kind: state slices, log bytes, run records and audit entries."""
     sha256: bytes
     missing_logs: int | None = None
-    """Logs and file archives of which the node could read nothing. None before release 0.5."""
+    """Logs and file archives of which the node could read nothing. A stored backup can lack it."""
     partial_logs: int | None = None
     """Those of which it could read only the beginning."""
 

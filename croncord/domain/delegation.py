@@ -66,7 +66,7 @@ class Terms(Value, frozen=True, kw_only=True):
     is_adopted: bool = False
     is_recalled: bool = False
     first_version: int = 0
-    """The `job_version` with which the delegation began; 0 if it began below feature level 7."""
+    """The `job_version` with which the delegation began; a stored one can have 0."""
 
 
 class Delegation(Value, frozen=True, kw_only=True):

@@ -68,10 +68,7 @@ def name_matches(pattern: str, name: str) -> bool:
 
 
 def as_admitted(known: Node, reported: Node) -> Node:
-    """Return a node's reported attributes, merged with those that the cluster controls.
-
-    For feature level 4 and later.
-    """
+    """Return a node's reported attributes, merged with those that the cluster controls."""
     node = msgspec.structs.replace(
         reported,
         joining=False,

@@ -51,8 +51,7 @@ def is_spread(expr: str) -> bool:
 def as_typed(expr: str) -> str:
     """Convert a pasted expression to its plain typed form.
 
-    A valid expression keeps its spelling. Jobs are stored with the result, which older releases can
-    also parse.
+    A valid expression keeps its spelling. Jobs are stored with the result.
     """
     if len(expr) > MAX_LENGTH:
         return expr

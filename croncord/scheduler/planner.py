@@ -258,8 +258,7 @@ def assign_along(
     run_id = request.run_id
     assignment = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
-    may_claim = node in facts.answering
-    if not may_claim or _may_overlap_lost_run(state, job):
+    if node not in facts.answering or _may_overlap_lost_run(state, job):
         return (assign,)
     claims = (Claim(run_id=run_id, attempt=1),)
     return assign, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)

@@ -112,7 +112,7 @@ class StrandedRuns:
         with canaries. New `tags` are one for a run that a user or webhook requested.
 
         It is also a conflict if the run's one node has left the target, if the run was approved for the
-        old version, if its requester may no longer set its variables, or below feature level 6.
+        old version, or if its requester may no longer set its variables.
         """
         node = run.required_node
         if node and not is_in_target(job.spec.target, self._state.nodes, node):

@@ -74,7 +74,7 @@ def _takes_date_of_file(job: Job, run: Run, wait: Wait) -> bool:
         return False
     if run.is_date_given or may_be_for_the_past(run) or wait.continues_work:
         return False
-    # Below feature level 5, only its date shows that a request named one.
+    # A stored run can lack `is_date_given`. Then only its date shows that a request named one.
     has_own_date = run.business_date in (None, business_date(job.spec, run.nominal_time))
     if not (has_own_date or wait.date_ends_at or is_from_schedule(run)):
         return False

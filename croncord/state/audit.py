@@ -16,7 +16,7 @@ from croncord.state.state import ClusterState, Outcome
 _DIGEST_CHARACTERS: Final = 12
 _TEXT_MAX: Final = 200
 _DETAIL_MAX: Final = 12_000
-"""From feature level 4 on: room for all parameters of a run."""
+"""Room for all parameters of a run."""
 _ESCAPED_CHARACTER: Final = re.compile(
     r"\\(?:u(?!d[89a-f])([0-9a-f]{4})|U(000[1-9a-f][0-9a-f]{4}))"
 )
@@ -74,7 +74,7 @@ def _entry(index: int, command: Command, outcome: Outcome, text: AuditText) -> A
 
 
 def chained(state: ClusterState, entry: AuditEntry) -> AuditEntry:
-    """Return the entry as it is stored: from feature level 4 on, as the new head of the chain."""
+    """Return the entry as it is stored, and make it the new head of the chain."""
     state.audit_head, entry = append(state.audit_head, entry)
     return entry
 

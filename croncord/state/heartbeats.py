@@ -221,7 +221,7 @@ class _Tracker:
         elif before is not None and _is_duplicate(ping, result, before):
             return None
         else:  # a result without a start
-            started_at = self._start_below_level_4(ping)
+            started_at = self._start_of_ping_url(ping)
             run = self._new(ping, started_at or ping.at)
             row = replace(self._record(run, result), started_at=started_at)
         excerpt = _excerpt(run.messages + ping.text)
@@ -255,8 +255,8 @@ class _Tracker:
             elif run is not before:
                 self._update(run)
 
-    def _start_below_level_4(self, ping: RecordPing) -> datetime | None:
-        """Return a start that was reported before the upgrade: only the ping URL remembers it."""
+    def _start_of_ping_url(self, ping: RecordPing) -> datetime | None:
+        """Return a start that `ReportRun` has stored: only the ping URL remembers it."""
         if ping.rid or self._runs.active or self._address.begun_at is None:
             return None
         return min(self._address.begun_at, ping.at)

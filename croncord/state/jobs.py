@@ -375,7 +375,7 @@ def _is_behind(old: Job, command: PutJob) -> bool:
 def _changes_delegated_ids(state: ClusterState, command: PutJob) -> bool:
     owners = state.delegations.of_job(command.job_id)
     every_node = command.spec.target.every_node
-    if every_node and command.job_id in ADOPTIONS.of(state):  # earlier releases allow this edit
+    if every_node and command.job_id in ADOPTIONS.of(state):
         return False
     return any(bool(it.terms.target) != every_node for it in owners.values())
 

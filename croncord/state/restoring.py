@@ -7,7 +7,7 @@ Delegations are kept, because a node that survived still starts its autonomous j
 lost instead of skipped, and are open failures until that node reports them.
 
 Users, API tokens, webhooks and git sources are unchanged, so the sources are still polled. A run that
-waited for a retry keeps the result of its last attempt. From feature level 6 on, incidents keep their
+waited for a retry keeps the result of its last attempt. Incidents keep their
 keys, so recoveries close them. Channels get each open problem once more. Only the newest 1,000 runs of
 a job are replayed or recorded one by one, and a lower `retention.runs` limits the skipped ones further.
 `--catch-up` leaves out a time that already has a record.

@@ -30,7 +30,7 @@ class StateFields(
 _ORIGINAL_TABLES = frozenset(
     ("jobs", "versions", "open_runs", "recent", "lost", "nodes", "tokens", "users", "links", "keys")
 )
-"""The tables of the first release. All others may be missing."""
+"""The tables that every snapshot has. All others may be missing."""
 TABLE_TYPES = {name: table.kind for name, table in ClusterState().tables().items()}
 """The type of each table's values, in the order of the tables in a snapshot."""
 

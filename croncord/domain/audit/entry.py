@@ -56,7 +56,7 @@ class AuditEntry(msgspec.Struct, frozen=True, kw_only=True):
     outcome: str = ""
     """The reason for a rejection; empty on success."""
     chain: ChainLink | msgspec.UnsetType = msgspec.UNSET
-    """Unset below feature level 4, so that the stored bytes equal those of older releases."""
+    """A stored entry can lack it, if it is from before the hash chain began."""
     step: int | msgspec.UnsetType = msgspec.UNSET
     """Numbers the further entries of a command that changes many jobs. Only for storage."""
 

@@ -32,7 +32,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
 
     id: str
     flow: str
-    """Its workflow run; empty for the further nodes of a due time at feature level 1."""
+    """Its workflow run; a stored entry can lack it for the further nodes of a due time."""
     lane: str
     state: RunState
     target: str

@@ -40,7 +40,7 @@ class _Latest:
         """Store the entry in place of those in overlapping slots, unless one of them is newer."""
         rivals = {it for it in (slot, *slots_above(slot)) if it in self.entries}
         rivals |= self._below.get(slot, set())
-        if entry.lane:  # a step from below feature level 4 has no lane, and its rerun has one
+        if entry.lane:  # a stored step can lack its lane, although its rerun has one
             rivals |= self._without_lane.get(entry.flow, set())
         if not _has_newer((self.entries[it] for it in rivals), entry):
             for rival in rivals:

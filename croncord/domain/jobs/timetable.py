@@ -101,7 +101,7 @@ class Timetable:
         stored = old.next_due
         if old.spec.timezone != self.job.spec.timezone or after_end_delay(old.spec):
             return new
-        # The remaining cases are times that an earlier release computed with other time zone rules.
+        # The remaining cases are stored times that were computed with unknown time zone rules.
         with suppress(ScheduleError):  # the edit may repair an unusable schedule
             if due is not None and due > after and before.ran_early(due):
                 return self.starting_after(due, moved)

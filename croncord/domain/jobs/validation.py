@@ -144,7 +144,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
 
 
 def _with_fitting_cap(retries: Retries) -> Retries:
-    """Raise the default cap to a longer delay. It is stored so, which every release accepts."""
+    """Raise the default cap to a longer delay. The job is stored with it."""
     if retries.max_delay_seconds == DEFAULT_RETRY_CAP < retries.delay_seconds:
         return msgspec.structs.replace(retries, max_delay_seconds=retries.delay_seconds)
     return retries

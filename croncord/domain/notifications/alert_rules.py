@@ -21,6 +21,8 @@ from croncord.domain.runs.status import status, status_of
 STUCK_AFTER: Final = timedelta(hours=1)
 """Scheduled runs that are skipped because of an active run cause an alert once it is this old."""
 _BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
+_WHOLE_JOB: Final = ""
+"""The scope of an alert that is not about one node."""
 
 
 class Owed(NamedTuple):
@@ -48,7 +50,6 @@ def judge_run(
     alert_state = without_run(alert_state, run.id)
     if run.state is RunState.SUCCEEDED:
         return _judge_success(run, alert_state, job, wanted=wanted, others=others, at=at, owed=owed)
-    scope = ""  # the whole job
     kind = alert_kind(run)
     if kind is None:  # it was skipped or killed
         if status(run).alert == "none":
@@ -56,26 +57,25 @@ def judge_run(
         if alerts_once(gates_of(run), run.reason):  # such as a lock that skips every scheduled run
             if not _is_persistent(run, job, others, at):
                 return AlertDecision((), alert_state)
-            if scope in alert_state.skipping:
-                return AlertDecision((), _with_further_skip(alert_state, scope, run, at))
+            if _WHOLE_JOB in alert_state.skipping:
+                return AlertDecision((), _with_further_skip(alert_state, run, at))
             alert_state = msgspec.structs.replace(
-                alert_state, skipping=(*alert_state.skipping, scope)
+                alert_state, skipping=(*alert_state.skipping, _WHOLE_JOB)
             )
         kind = "missed"
     # The open failure knows better than a due time which success ends the alert.
     opens_failure = status(run).owed == "always"
     due = None if opens_failure else min(run.nominal_time, at)
-    alert_state = with_alert(alert_state, scope, kind, due=due, wanted=wanted)
+    alert_state = with_alert(alert_state, _WHOLE_JOB, kind, due=due, wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), alert_state)
 
 
-def _with_further_skip(alert_state: AlertState, scope: str, run: Run, at: datetime) -> AlertState:
+def _with_further_skip(alert_state: AlertState, run: Run, at: datetime) -> AlertState:
     """Move the open alert on to this scheduled run, so that `precedes_skips` compares with it."""
-    is_scheduled = gates_of(run).skip_alert == "persistent"
-    if not is_scheduled:
+    if gates_of(run).skip_alert != "persistent":  # not a scheduled run
         return alert_state
     due = min(run.nominal_time, at)
-    newest = {scope: max(due, alert_state.trouble_due.get(scope, due))}
+    newest = {_WHOLE_JOB: max(due, alert_state.trouble_due.get(_WHOLE_JOB, due))}
     return msgspec.structs.replace(alert_state, trouble_due=alert_state.trouble_due | newest)
 
 
@@ -84,8 +84,8 @@ def precedes_skips(success: Run, alert_state: AlertState, at: datetime) -> bool:
 
     The run that has waited for a lock succeeds, but those that were skipped meanwhile stay undone.
     """
-    due = alert_state.trouble_due.get("")
-    if due is None or "" not in alert_state.skipping or may_be_for_the_past(success):
+    due = alert_state.trouble_due.get(_WHOLE_JOB)
+    if due is None or _WHOLE_JOB not in alert_state.skipping or may_be_for_the_past(success):
         return False
     return success.nominal_time < due <= at
 
@@ -238,14 +238,15 @@ def _judge_success(
         if _resolves(run, alert_state.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
     if precedes_skips(run, alert_state, at):
-        resolved.discard("")
+        resolved.discard(_WHOLE_JOB)
     resolves_alert = _has_alert(alert_state, resolved, wanted)
     alert_state = _without_resolved(alert_state, resolved, wanted, owed)
     # A backfill, or a run that had nothing to do, leaves the job as late as it was.
     if is_current and run.did_work:
         resolves_alert = resolves_alert or _has_late_alert(alert_state, wanted)
         alert_state = with_success(alert_state, job, run)
-    scopes.add("")  # a success on n1 is no recovery while the job's alert is open for n2
+    # A success on n1 is no recovery while the job's alert is open for n2.
+    scopes.add(_WHOLE_JOB)
     is_open = _has_alert(alert_state, scopes, wanted) or _has_late_alert(alert_state, wanted)
     kinds = _kinds_for_success(run, wanted, resolves_alert=resolves_alert, is_open=is_open)
     ends_alert = resolves_alert and not is_open
@@ -279,7 +280,7 @@ def _without_resolved(
     if owed.failures:
         for scope in sorted(resolved):
             kind = cast("JobKind", alert_state.trouble[scope])
-            after = with_alert(after, "", kind, due=None, wanted=wanted)
+            after = with_alert(after, _WHOLE_JOB, kind, due=None, wanted=wanted)
     return after
 
 
@@ -303,9 +304,8 @@ def _resolves(
     run: Run, due: datetime | None, at: datetime, *, is_current: bool, owed: Owed
 ) -> bool:
     """Return whether a success resolves an alert about that due time."""
-    closes_failure = owed.is_reduced
     if due is None or due > at:  # in the future: the clock was set back
-        return is_current or closes_failure
+        return is_current or owed.is_reduced
     if run.is_date_given and not is_current:  # it is due now, but does the work of an earlier date
-        return closes_failure
+        return owed.is_reduced
     return run.nominal_time >= due or not may_be_for_the_past(run)

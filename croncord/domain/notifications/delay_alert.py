@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The alert for scheduled runs that the cluster delays, from feature level 4 on.
+"""The alert for scheduled runs that the cluster delays.
 
 The rule counts minutes with delayed runs, not the runs: one failover or stall can delay thousands
 of them.

@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The timer of the `late` alert, which counts the unpaused time since a job's last success. Pure.
 
-Below `Rule.LATENESS_LASTS`, `AlertState.timer` is None, and `AlertState.since` is also the timer.
+While `AlertState.timer` is None, `AlertState.since` is also the timer.
 """
 
 from datetime import UTC, datetime, timedelta
@@ -52,7 +52,7 @@ def expires_at(job: Job, alert_state: AlertState) -> datetime:
 
 
 def has_untimed_pause(job: Job, alert_state: AlertState) -> bool:
-    """Whether the job was paused below `Rule.LATENESS_LASTS`. Such a pause still ends lateness."""
+    """Whether the start of the job's pause was not stored. Such a pause ends lateness."""
     return job.spec.paused and timer_of(alert_state).paused_at is None
 
 

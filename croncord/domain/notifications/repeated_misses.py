@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""One alert for a series of scheduled runs that get no node, from feature level 5 on."""
+"""One alert for a series of scheduled runs that get no node."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Deferred runs: a job's own overlap versus the cluster's delay, from feature level 4 on.
+"""Deferred runs: a job's own overlap versus the cluster's delay.
 
 A run is active for longer than its script runs: it waits for its assignment, its claim and the
 commit of its result. With `overlap = "skip"`, a scheduled run that finds an active run is therefore
@@ -42,10 +42,7 @@ def overlap_with(run_id: str) -> Skip:
 
 
 def true_cause(skip: Skip, waiting: Iterable[Run]) -> Skip:
-    """Replace a cluster delay by the lack of a node, if that is why one of the runs was deferred.
-
-    Deferred runs have such a reason from feature level 5 on.
-    """
+    """Replace a cluster delay by the lack of a node, if that is why one of the runs was deferred."""
     if skip.reason is Reason.CLUSTER_DELAY:
         for run in waiting:
             if run.is_deferred and run.reason is not None and run.reason in WITHOUT_NODE:

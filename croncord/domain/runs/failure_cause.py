@@ -32,7 +32,7 @@ def error_of(run: Run | Notification) -> str:
         return ""
     if run.error:
         return one_line(run.error)
-    # Older releases and external jobs leave only the detail and the last lines.
+    # An external job, or an old record, has only the detail and the last lines.
     if run.reason == Reason.START_FAILED:
         return one_line(run.detail)
     return choose_error([LogLine(it) for it in run.excerpt.split("\n")])

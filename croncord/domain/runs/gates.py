@@ -115,7 +115,7 @@ _OF_TRIGGER: Final = MappingProxyType(
 
 
 def source_of(run: Run) -> Source:
-    """Return the run's row of the table, also for run records of earlier releases."""
+    """Return the run's row of the table, also for an old record."""
     if run.trigger is Trigger.AFTER:
         return Source.BACKFILL_STEP if run.inherited.is_backfill else Source.DEPENDENCY
     if run.trigger is not Trigger.MANUAL:

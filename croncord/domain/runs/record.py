@@ -65,7 +65,7 @@ class RunFiles(Value, frozen=True, kw_only=True):
 
 NO_FILES: Final = RunFiles()
 """Shared by all runs without artifacts. Only this exact object is omitted as the default when
-encoding, which older nodes rely on."""
+encoding."""
 
 
 class InputFiles(Value, frozen=True, kw_only=True):
@@ -330,7 +330,7 @@ class Run(Value, frozen=True, kw_only=True):
     upstream_members: tuple[str, ...] = ()
     """The members of upstream run groups that have outputs or artifacts."""
     flow: str = ""
-    """The first run of its workflow run; empty for that run itself, and at feature level 1."""
+    """The first run of its workflow run; empty for that run itself, and in some old records."""
     inherited: Inherited = NOTHING_INHERITED
     rerun_of: str = ""
     """The run that this one repeats and supersedes."""

@@ -22,7 +22,7 @@ class Baseline(Value, frozen=True, kw_only=True):
     kept: tuple[str, ...] = ()
     """The keys of the changes that a user has accepted since."""
     is_current: bool = False
-    """The job was made or updated at feature level 6 or later."""
+    """False for a stored adoption whose job needs `discover update`."""
 
 
 class AdoptedEntry(Value, frozen=True, kw_only=True):
@@ -43,7 +43,7 @@ class AdoptedEntry(Value, frozen=True, kw_only=True):
     """How many of them were the same line."""
     program_digest: str = ""
     relatives: int = 0
-    """Only release 0.5.0 uses this and `program_digest`."""
+    """Unused, like `program_digest`, but a stored adoption can have both."""
     baseline: Baseline | None = None
 
 

@@ -22,7 +22,7 @@ def owners_of(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the owners of a user or token. Names with a common owner count as one user.
 
     A token's owners are the accounts that received its secret, traced back through other tokens to
-    users or the local admin token. For tokens created below feature level 4, only tokens that still
+    users or the local admin token. If a stored token lacks its owners, only tokens that still
     exist can be traced.
 
     Tokens that one admin created or rotated thus count as one user, as do those of all local admin

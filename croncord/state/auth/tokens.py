@@ -61,9 +61,12 @@ class RotateToken(Command[Token], frozen=True, kw_only=True, tag="RotateToken"):
         if token is None:
             return refuse("not_found", "no such token")
         owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, self.by)}
-        token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
         token = msgspec.structs.replace(
-            token, sha256=self.sha256, prefix=self.prefix, rotated_at=self.at
+            token,
+            sha256=self.sha256,
+            prefix=self.prefix,
+            rotated_at=self.at,
+            owners=tuple(sorted(owners)),
         )
         state.tokens[token.id] = token
         return Outcome(token)

@@ -69,8 +69,7 @@ class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
         name, permissions = (
             (user.name, permissions_text(user)) if isinstance(user, User) else (self.name, "")
         )
-        label = "identity provider"
-        parts = filter(None, (f"{label} {self.account.issuer}", permissions))
+        parts = filter(None, (f"identity provider {self.account.issuer}", permissions))
         return AuditText("user.admit", f"user:{name}", "; ".join(parts))
 
 

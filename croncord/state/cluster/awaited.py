@@ -15,7 +15,7 @@ BY_RESTORE: Final = "restore"
 BY_RECOVER: Final = "recover"
 _NOT_BY_A_USER: Final = (BY_RESTORE, BY_RECOVER)
 _UPGRADE_WITHIN: Final = timedelta(days=1)
-"""A restored backup of an older release reaches the new feature level only after the restore."""
+"""In a stored state, `CHECKED_SINCE` can be shortly after the restore whose nodes are awaited."""
 
 
 def awaited_nodes(state: ClusterState) -> dict[str, RemovedNode]:
@@ -42,7 +42,7 @@ def is_returning(state: ClusterState, name: str) -> bool:
 def _is_awaited(state: ClusterState, record: RemovedNode) -> bool:
     if record.by not in _NOT_BY_A_USER or record.name in state.nodes:
         return False
-    # Older releases could not remove such a node, so an old restore has left some that are long gone.
+    # A converted state can have nodes of an old restore that are long gone.
     # After a restore more than a day before the upgrade, only nodes with autonomous jobs count.
     upgraded_at = CHECKED_SINCE.of(state).get("")
     is_old = upgraded_at is not None and record.at < upgraded_at - _UPGRADE_WITHIN

@@ -15,7 +15,7 @@ class FormerNode(NamedTuple):
 
     role: NodeRole
     service_user: str
-    """Empty if the node never reported it, as before feature level 7."""
+    """Empty if the node never reported it."""
     only_for: tuple[str, ...]
     assigned_labels: dict[str, str]
 
@@ -28,7 +28,7 @@ def former_node(state: ClusterState, name: str) -> FormerNode | None:
     if record is None or record.has_deregistered:
         return None
     return FormerNode(
-        # Before feature level 7, only its keys show that a node was a worker.
+        # A stored record can lack the role. Then only its keys show that a node was a worker.
         role=record.role or ("worker" if record.revocations else "auto"),
         service_user=record.service_user,
         only_for=record.only_for,

@@ -230,8 +230,7 @@ class SetLogLevel(Command[Node], frozen=True, kw_only=True, tag="SetLogLevel"):
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         until = f" until {iso_utc(self.until)}" if self.until else ""
-        reset = "reset to the configured log level"
-        level = f"{self.level}{until}" if self.level else reset
+        level = f"{self.level}{until}" if self.level else "reset to the configured log level"
         return AuditText("node.log_level", f"node:{self.name}", level)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:

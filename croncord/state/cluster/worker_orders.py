@@ -294,7 +294,7 @@ def _definition(state: ClusterState, node: Node, run: Run) -> Job | None:
     if run.is_assigned_to(node.name):
         return job
     if run.delegated_to and run.attempt == 1:
-        # Release 0.6.0 has recorded whichever version the worker named.
+        # A stored run can have whichever version the worker named.
         if job is None or not job.spec.autonomous:
             return None
     elif job is None:

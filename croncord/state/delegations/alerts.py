@@ -60,10 +60,7 @@ def extend_hold(state: ClusterState, job_id: str, at: datetime) -> LateReports:
 
 
 def hold(state: ClusterState, run: Run, notification: Notification) -> bool:
-    """Keep a notification for later if it must wait, and return whether it must.
-
-    Below feature level 7, only the last result of each kind is kept.
-    """
+    """Keep a notification for later if it must wait, and return whether it must."""
     if run.late_report:
         extend_hold(state, run.job_id, notification.at)
     held = LATE_REPORTS.of(state).get(run.job_id)

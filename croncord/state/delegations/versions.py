@@ -33,7 +33,7 @@ def _was_delegated(state: ClusterState, owner: Delegation, job: Job, following: 
         return False
     if owner.terms.first_version:
         return job.version >= owner.terms.first_version
-    # A delegation from below feature level 7 has no record of its first version. It covers the
+    # A stored delegation can lack its first version. It then covers the
     # directly preceding versions that were autonomous, targeted the node, and were current after
     # the node had joined. These cannot have secrets.
     node = state.nodes.get(owner.node)

@@ -54,10 +54,7 @@ BACKFILLS = FeatureTable("backfill_results", BackfillResult)
 
 
 class PutBackfillResult(LeaderCommand[None], frozen=True, kw_only=True, tag="PutBackfillResult"):
-    """Store a derived result, unless a run of the backfill has ended since it was derived.
-
-    Below feature level 6, a repaired backfill returns to its earlier result if its records expire.
-    """
+    """Store a derived result, unless a run of the backfill has ended since it was derived."""
 
     key: str
     result: BackfillResult

@@ -22,9 +22,8 @@ def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
     notification = run_notification(run, job, at, kind="approval")
-    notify_job(
-        state, job, msgspec.structs.replace(notification, detail=_approval_request(run, until)), at
-    )
+    detail = _approval_request(run, until)
+    notify_job(state, job, msgspec.structs.replace(notification, detail=detail), at)
 
 
 def _approval_request(run: Run, until: str) -> str:

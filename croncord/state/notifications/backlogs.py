@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""The channels that have fallen behind. Since `Rule.ALERTS_FIRST`."""
+"""The channels that have fallen behind."""
 
 from datetime import datetime, timedelta
 from itertools import islice

@@ -18,7 +18,7 @@ from croncord.state.state import ClusterState, FeatureTable, Outcome
 CLUSTER_ALERTS = FeatureTable("cluster_alerts", Notification)
 """By problem key."""
 CHECKED_SINCE = FeatureTable("checked_since", Instant)
-"""Under the empty key, when a cluster with jobs reached `Rule.LASTING_CHECKS`."""
+"""Under the empty key, when a converted cluster with jobs began to alert on lasting checks."""
 BEFORE_UPGRADE: Final = "before upgrade"
 """The stage of a job's problem that was there by then. It is listed, but alerts nobody."""
 

@@ -74,7 +74,7 @@ def _add_entries(
     # The run that failed first has covered the jobs further downstream.
     if run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED:
         at_risk += [(it, "") for it in required_after(state, job, _is_paused)]
-    # Its missed deadline may have been reported below feature level 4, while it was active.
+    # A converted state can have reported its missed deadline while it was active.
     was_reported = state.watches.get(job.id, _NO_ALERTS).deadlines.get(run.id)
     if not was_reported:
         at_risk.append((job, overlap_scope(job.spec.target, run.target)))

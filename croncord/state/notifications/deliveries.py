@@ -49,11 +49,11 @@ class ChannelErrors(Value, frozen=True, kw_only=True):
 CHANNEL_ERRORS = FeatureTable("channel_errors", ChannelErrors)
 """By channel name. The delivery history is too short to derive this."""
 RECENT_ATTEMPTS = FeatureTable("recent_attempts", tuple[Instant, ...])
-"""By channel name, so that a new leader keeps to the service's rate. Since `Rule.ALERTS_FIRST`."""
+"""By channel name, so that a new leader keeps to the service's rate."""
 
 
 def recent_attempts(state: ClusterState, channel: str) -> Sequence[datetime]:
-    """Return when the channel last got requests. Below feature level 7, some may be missing."""
+    """Return when the channel last got requests. Without a stored list, some may be missing."""
     if channel in RECENT_ATTEMPTS.of(state):
         return RECENT_ATTEMPTS.of(state)[channel]
     tables = (state.deliveries, state.delivered)
@@ -248,10 +248,8 @@ def _retry_failed(
     state: ClusterState, delivery: Delivery, result: DeliveryResult, at: datetime
 ) -> None:
     """Set the time of the next attempt, or drop a delivery that has failed for too long."""
-    has_enough_tries = delivery.tries >= TRIES_MIN
-    if at - delivery.created_at > KEPT_FOR and has_enough_tries:
-        reason = "delivery kept failing for 24 hours"
-        finish(state, delivery, at, dropped=reason)
+    if at - delivery.created_at > KEPT_FOR and delivery.tries >= TRIES_MIN:
+        finish(state, delivery, at, dropped="delivery kept failing for 24 hours")
         return
     if not result.reached:
         # The leader backs off the whole channel. A per-delivery delay would let later ones overtake

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Alerts for nodes that stay down, and their recoveries, from feature level 5 on.
+"""Alerts for nodes that stay down, and their recoveries.
 
 The leader decides when; see `croncord.features.notifications.alerts.node_outages`. The table makes
 sure that a node is in at most one open alert, whatever leaders repeat.

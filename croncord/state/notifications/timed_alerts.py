@@ -75,7 +75,7 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
     too_long: tuple[str, ...] = ()
     """IDs of runs that exceed their job's duration threshold."""
     deadlines: tuple[Deadline, ...] = ()
-    """Deadlines that active runs will probably miss. Below feature level 4, also the missed ones."""
+    """Deadlines that active runs will probably miss."""
     unusual: tuple[UnusualRun, ...] = ()
     missed_deadlines: tuple[MissedDeadline, ...] = ()
     """Deadlines that have passed without a success, whether or not a run is still active."""

@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Approval rules: which runs need one, who may give it, and which later steps it covers.
 
-From feature level 4 on, a workflow run that was not started by a schedule carries a `Request`. Each
+A workflow run that was not started by a schedule carries a `Request`. Each
 of its steps that has an approver waits, unless an earlier step's approval covers it.
 """
 

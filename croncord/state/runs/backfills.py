@@ -92,8 +92,7 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         ticks = self.ticks
         ends = f" from {iso_utc(ticks[0])} to {iso_utc(ticks[-1])}" if ticks else ""
-        unit = "scheduled times"
-        return job_audit(state, self.job_id, "job.backfill", f"{len(ticks)} {unit}{ends}")
+        return job_audit(state, self.job_id, "job.backfill", f"{len(ticks)} scheduled times{ends}")
 
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
         return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)

@@ -46,9 +46,8 @@ def blocking_run(state: ClusterState, job: Job, run_id: str, target: str) -> str
     """Return the ID of an assigned run that blocks this one under the policy, or empty."""
     if job.spec.overlap == "allow":
         return ""
-    assigned = [other.id for other in overlapping_with_node(state, job, run_id, target)]
-    assigned.sort()  # the index order differs on a node that restored a snapshot
-    return next(iter(assigned), "")
+    assigned = (other.id for other in overlapping_with_node(state, job, run_id, target))
+    return min(assigned, default="")  # the index order differs on a node that restored a snapshot
 
 
 def running_beside(state: ClusterState, run: Run) -> str:

@@ -87,7 +87,7 @@ def _as_of_now(state: ClusterState, job: Job, run: Run) -> Run:
     has_wait_ended = run.wait is not None and run.wait.end is not None
     if job.version != run.job_version and not has_wait_ended:  # an edit may have changed `wait_for`
         fresh = with_wait(state, job, msgspec.structs.replace(fresh, wait=None))
-    if run.inherited.request is None:  # it was requested below feature level 4
+    if run.inherited.request is None:  # a stored run can lack it
         fresh = as_requested(state, fresh, run.by)
     return fresh
 
@@ -110,8 +110,8 @@ def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
 def _unoffered_variables(
     state: ClusterState, run: Run, requested: JobSpec, current: JobSpec
 ) -> list[str]:
-    is_from_below_level_4 = run.inherited.request is None
-    if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), current):
+    lacks_request = run.inherited.request is None
+    if lacks_request or may_set_any_variable(find_account(state, run.by), current):
         return []
     offered = {*requested.environment, *(it.name for it in requested.parameters)}
     # Every caller may set the event variables, such as `WEBHOOK_BRANCH`, to rerun a push.

@@ -154,7 +154,7 @@ def _close(state: ClusterState, row: Run, command: Command) -> tuple[Ending, boo
 def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
     """Store the runs that one trigger creates. Return the records that became final.
 
-    From feature level 2 on, active runs are stored first, so that joins see them as active.
+    Active runs are stored first, so that joins see them as active.
     """
     rows: list[Run] = []
     for run in sorted(runs, key=lambda run: not run.is_open):

@@ -113,8 +113,9 @@ def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
     """Return a lost run's record with the reconnection noted."""
     before = run.reconnected
     had_ended = run.id in state.lost or (before is not None and before.had_ended)
-    note = Reconnected(lost_at=run.finished_at or at, at=at, had_ended=had_ended)
-    note = msgspec.structs.replace(note, attempt=run.attempt)
+    note = Reconnected(
+        lost_at=run.finished_at or at, at=at, had_ended=had_ended, attempt=run.attempt
+    )
     return msgspec.structs.replace(run, reconnected=note)
 
 

@@ -91,7 +91,7 @@ def as_last_attempt(run: Run) -> Run:
         "attempt": last.number,
         "attempts": tuple(before),
     }
-    if last.details != NO_DETAILS:  # below feature level 5, they are still in the run
+    if last.details != NO_DETAILS:  # an old record has them in the run itself
         fields |= _values(last.details, _DETAILS)
     return msgspec.structs.replace(run.unassigned(), **fields)
 

@@ -166,7 +166,7 @@ def _without_items(job: Job, run: Run, listed: FanOutData | None) -> Run | None:
     return msgspec.structs.replace(
         missed(run, Reason.NOTHING_TO_DO),
         state=RunState.SUCCEEDED,
-        # Only steps from before `Rule.EMPTY_BRANCHES` do not follow the work of their source.
+        # Only the steps of a converted workflow run can lack `follows_work` here.
         variant="empty_list" if run.inherited.follows_work else "",
         detail="the upstream job printed no ::item lines",
     )

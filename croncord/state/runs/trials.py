@@ -53,8 +53,7 @@ class TryJob(Command[Run], frozen=True, kw_only=True, tag="TryJob"):
         return Outcome(run)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        detail = f"run {self.run_id}; {code_text(self.spec)}"
-        detail += f"; {_describe_access(self.spec)}"
+        detail = f"run {self.run_id}; {code_text(self.spec)}; {_describe_access(self.spec)}"
         return AuditText("job.try", f"job:{self.spec.name}", detail, self.job_id)
 
 

@@ -20,9 +20,9 @@ class NotifyTables:
         self.watches = Table(AlertState)
         """Alert state of the jobs that have an open alert or must succeed within an interval."""
         self.external_runs = Table(ExternalRuns)
-        """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
+        """Heartbeat monitoring, by the ID of the ping URL."""
         self.delays = Table(Delays)
-        """At most one entry, named `cluster`; see `cluster_delays`. Since feature level 4."""
+        """At most one entry, named `cluster`; see `cluster_delays`."""
         self.deliveries = DeliveryTable()
         """Queued deliveries, oldest first."""
         self.delivered = DeliveryTable()

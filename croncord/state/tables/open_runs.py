@@ -180,7 +180,7 @@ class OpenRuns(RecentRuns):
     def in_order(self, runs: Iterable[Run]) -> list[Run]:
         """Return runs in an order that is the same on all nodes.
 
-        From feature level 4 on, the order in which runs end decides which of them an alert names.
+        The order in which runs end decides which of them an alert names.
         """
         return sorted(runs, key=queue_order)
 

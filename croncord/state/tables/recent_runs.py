@@ -223,7 +223,7 @@ class RecentRuns(NotifyTables):
 
 
 def _last_run_decides(rows: Sequence[Run]) -> bool:
-    """Whether the last run is alone at its due time: a shortcut for loading large, older snapshots."""
+    """Whether the last run is alone at its due time: a shortcut for loading a large snapshot without results."""
     if not rows or rows[-1].group or was_never_due(rows[-1]):
         return False
     return len(rows) == 1 or rows[-2].nominal_time < rows[-1].nominal_time

@@ -134,7 +134,6 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
                 conditions.append(it)
                 continue
             ctime_ns, path = next(files)
-            found = None
             found = FoundFile(node=self.node, ctime_ns=ctime_ns, size=next(sizes, None))
             conditions.append(replace(it, met_at=self.at, met_by=path, found=found))
         pinned = replace(run, wait=replace(run.wait, node=self.node))

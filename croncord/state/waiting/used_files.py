@@ -105,7 +105,7 @@ def return_file(state: ClusterState, job_id: str, file: ReceivedFile) -> bool:
         return False
     used = used_files(state, job, file.node)
     entry: FileId | None
-    if file.found is None:  # found below feature level 5
+    if file.found is None:  # a stored condition can lack it
         entry = max((it for it in used.newest if it[1] == file.path), default=None)
     else:
         entry = file.found.ctime_ns, file.path

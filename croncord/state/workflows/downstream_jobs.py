@@ -66,6 +66,5 @@ def downstream_clause(state: ClusterState, job: Job, ignored_ids: Collection[str
     if not names:
         return ""
     s = "s" if len(names) == 1 else ""
-    verb = f"depend{s} on"
     noun = "job " if len(names) == 1 else "jobs "
-    return f"{noun}{join_names(names)} {verb} {job.name!r}"
+    return f"{noun}{join_names(names)} depend{s} on {job.name!r}"

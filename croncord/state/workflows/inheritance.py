@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Values that a workflow run passes from step to step, from feature level 4 on.
+"""Values that a workflow run passes from step to step.
 
 A step inherits the workflow run's values for the parameters that the step declares. Defaults are
 not inherited: two jobs may deliberately use one name with different defaults. The node validates

@@ -155,7 +155,7 @@ def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
         present = [step for step in end.steps if step.result != "node_left"]
         needed = [step for step in present if step.result not in ("not_needed", "empty")]
         return needed or present or end.steps
-    # Below feature level 4, only the last run and the failures were stored.
+    # A converted result can have only the last run and the failures.
     failed = [
         StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
         for target, run in end.failed.items()
@@ -338,7 +338,7 @@ def _with_joined(row: Run, branches: Iterable[_Branch]) -> Run:
 
 
 def _run_ids(branch: _Branch) -> list[str]:
-    if not branch.end.steps:  # stored below feature level 4
+    if not branch.end.steps:  # a converted result
         return [branch.end.run]
     return [it.run for it in sorted(branch.steps, key=lambda it: it.slot)]
 
@@ -416,5 +416,5 @@ def _lanes_after(state: ClusterState, job: Job, slot: str) -> dict[str, set[str]
 
 
 def _is_in(slot: str, lanes: Collection[str]) -> bool:
-    has_no_lane = not slot.partition("/")[0]  # a join, or a run from below feature level 4
+    has_no_lane = not slot.partition("/")[0]  # a join, or an old record
     return has_no_lane or any(slots_overlap(slot, lane) for lane in lanes)
