@@ -2,7 +2,7 @@
 
 The path begins with the tag of a command or the name of a table. Classes have no names here: they are
 not on the disk. The level is the one that a field or command needs, and the last part gives the levels of
-single values (see `croncord.domain.feature_level`); before there were levels all is 1.
+single values (see `croncord.domain.feature_level`). Without a mark, it is 0.
 """
 
 import json
@@ -28,7 +28,7 @@ def formats() -> Format:
         described = inspect.type_info(command)
         assert isinstance(described, inspect.StructType)
         tag = str(described.tag)
-        found[tag] = ["command", NO_DEFAULT, getattr(command, "needs_level", 1), []]
+        found[tag] = ["command", NO_DEFAULT, getattr(command, "needs_level", 0), []]
         found |= _fields(described, tag)
     described = inspect.type_info(StateCopy)
     assert isinstance(described, inspect.StructType)
@@ -42,9 +42,7 @@ def _fields(struct: inspect.StructType, path: str) -> Iterator[tuple[str, list[A
         default = NO_DEFAULT if field.required else _plain(field)
         inner = [*_structs(kind)]
         marks = [mark for key, mark in extra.items() if key.startswith("since_")]
-        if "level" in extra:  # the form of releases before 0.4
-            marks = [(extra["level"], extra["values"])]
-        level = max((needed for needed, _ in marks), default=1)
+        level = max((needed for needed, _ in marks), default=0)
         values = {value: needed for needed, marked in marks for value in marked}
         yield f"{path}.{field.encode_name}", [_text(kind), default, level, values]
         for each in inner:

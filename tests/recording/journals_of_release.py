@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from croncord.state.commands import encode_command
-from tests.recording.replay import Journal, write_journals
+from tests.recording.replay import Journal, Step, write_journals
 from tests.recording.scene import SCENES, Recorded, Scene
 
 SEEDS = (1, 3, 5, 14)
@@ -19,11 +19,9 @@ LOOK_EVERY = 25
 
 
 def scenes(level: int) -> Iterator[Journal]:
-    """Play every scene in a cluster at a level; those with what came later are left out."""
-    modules = ["scenes_of_jobs", "scenes_of_runs", "scenes_of_access", "scenes_of_notifications"]
-    for number in range(2, level + 1):
-        found = Path(__file__).parent.glob(f"scenes_since_{number}*.py")
-        modules += sorted(path.stem for path in found)
+    """Play the scenes at a feature level, except those that need a higher one."""
+    patterns = ["scenes_of_*.py", *(f"scenes_since_{it}_*.py" for it in range(level + 1))]
+    modules = sorted(path.stem for it in patterns for path in Path(__file__).parent.glob(it))
     Scene.LEVEL = level
     for name in modules:
         module = importlib.import_module(f"tests.recording.{name}")
@@ -32,7 +30,7 @@ def scenes(level: int) -> Iterator[Journal]:
 
 
 def stories() -> Iterator[Journal]:
-    """Yield the committed commands of simulated clusters. Older releases cannot run this simulation."""
+    """Yield the committed commands of simulated clusters."""
     from tests.simulation.cluster.scenario import plan_of, run_scenario  # noqa: PLC0415
 
     logging.disable()  # what fails on purpose is no news
@@ -40,6 +38,7 @@ def stories() -> Iterator[Journal]:
         story, _ = run_scenario(plan_of(seed))
         agreed = story.world.account.applied
         told = Recorded()
+        told.steps.append(Step(b"", "", b"", told.snapshot()))  # records the feature level
         for number, applied in enumerate(agreed, 1):
             is_last = number == len(agreed)
             told.apply(encode_command(applied.command), look=is_last or number % LOOK_EVERY == 0)

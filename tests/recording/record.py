@@ -2,7 +2,7 @@
 
 LEVEL is the newest level of the replicated state that it knows. Adds the release to the list, if it is not
 in it, and writes `tests/data/releases/COMMIT`; the README there says what the files are. The same command
-records a listed release anew.
+records a listed release anew, unless its feature level is below `OLDEST_LEVEL`.
 """
 
 import argparse
@@ -14,6 +14,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from croncord.domain.feature_level import OLDEST_LEVEL
 from tests.recording.node_of_release import record
 from tests.support.releases import LIST, ROOT, Release, releases
 
@@ -27,6 +28,8 @@ def main() -> None:
     parser.add_argument("level", type=int, nargs="?")
     args = parser.parse_args()
     release = _listed(args.commit, args.level) or parser.error("a new release needs its LEVEL")
+    if release.level < OLDEST_LEVEL:
+        parser.error(f"the scenes need feature level {OLDEST_LEVEL}; keep the recorded data")
     shutil.rmtree(release.data, ignore_errors=True)
     release.data.mkdir(parents=True)
     release.python(HERE / "journals_of_release.py", release.data, release.level)

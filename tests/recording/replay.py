@@ -1,7 +1,8 @@
 """Apply recorded journals once more, and say where the state differs from the one recorded with them.
 
-`python replay.py FILE`, run with the code of an earlier release, tells whether that one reads and
-computes what the present one wrote.
+`python replay.py FILE` exits with the differences. `python replay.py --results FILE` prints `results`
+as MessagePack. Both run with the code of a release or with the converter's archive, so this file
+imports only what those have.
 """
 
 import lzma
@@ -13,8 +14,10 @@ import msgspec
 
 from croncord.domain.runs.record import Run
 from croncord.state.apply import apply
+from croncord.state.audit import audit_entries
 from croncord.state.commands import AnyCommand, decode_command
 from croncord.state.image import decode_image
+from croncord.state.outcomes import encode_outcome
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState, Outcome
 
@@ -99,8 +102,29 @@ def differences(then: object, now: object, path: str) -> Iterator[str]:
         yield f"{path} was {then!r} and is {now!r}"
 
 
-if __name__ == "__main__":
+def results(journals: Iterable[Journal]) -> bytes:
+    """Return, by step, all that nodes must agree on. A journal itself records no text or digest."""
     found = {
-        name: first_difference(steps) for name, steps in read_journals(Path(sys.argv[1])).items()
+        f"{name}, step {number}, {type(command).__name__}": {
+            "outcome": msgspec.msgpack.decode(encode_outcome(outcome)),
+            "rows": outcome.rows,
+            "audit": audit_entries(state, number, command, outcome),
+            "digest": state.digest(),
+        }
+        for name, steps in journals
+        for number, _, command, outcome, state in replayed(steps)
     }
-    sys.exit("\n".join(f"In {name!r}, {text}" for name, text in found.items() if text) or 0)
+    return msgspec.msgpack.encode(found)
+
+
+def main(*words: str) -> str | None:
+    journals = read_journals(Path(words[-1]))
+    if words[0] == "--results":
+        sys.stdout.buffer.write(results(journals.items()))
+        return None
+    found = {name: first_difference(steps) for name, steps in journals.items()}
+    return "\n".join(f"In {name!r}, {text}" for name, text in found.items() if text) or None
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -70,16 +71,15 @@ class Recorded:
 class Scene(Recorded):
     """One short history. Three nodes are up at its beginning, and term 1 has a leader."""
 
-    LEVEL = 1
-    """At which the cluster is."""
+    LEVEL = LEVEL
+    """The feature level at which scenes are played."""
 
     def __init__(self, *nodes: Node) -> None:
         super().__init__()
         self.now = NOON
         self.term = 1
-        if self.LEVEL > 1:
-            self.state.level = self.LEVEL
-            self.begin_with()
+        self.state.level = self.LEVEL
+        self.begin_with()
         for each in nodes or map(node, ("n1", "n2", "n3")):
             self.do(PutNode, node=each)
 

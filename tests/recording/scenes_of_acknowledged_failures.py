@@ -1,4 +1,4 @@
-"""Acknowledgment of failures, since feature level 4."""
+"""Acknowledgment of failures."""
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.failures.acknowledgments import AcknowledgeFailure

@@ -1,4 +1,4 @@
-"""Acknowledgments that only silence, since feature level 7."""
+"""Acknowledgments that only silence."""
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.failures.acknowledgments import AcknowledgeFailure

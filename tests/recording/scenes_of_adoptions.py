@@ -1,4 +1,4 @@
-"""Adopted crontab lines and timers, since feature level 5."""
+"""Adopted crontab lines and timers."""
 
 import msgspec
 from msgspec.structs import replace

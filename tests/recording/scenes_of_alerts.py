@@ -1,20 +1,19 @@
-"""The threshold for failures, lateness and missed alerts, since feature level 7."""
+"""The threshold for failures, lateness and missed alerts."""
 
 from msgspec.structs import replace
 
 from croncord.domain.model import Dependency, JobSpec
-from croncord.domain.notifications.model import Notification, Notify, NotifySettings
+from croncord.domain.notifications.model import Notification, Notify
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.clock import RescheduleJobs
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
-from croncord.state.notifications.outbox import ALERTED, INCIDENTS
+from croncord.state.notifications.outbox import ALERTED
 from croncord.state.notifications.reports import MissedAlert, ReportProblems
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.quiet.commands import MuteJob
-from tests.recording.scene import Scene, at, node, scene
+from tests.recording.scene import Scene, at, scene
 from tests.recording.scenes_of_jobs import webhook
 from tests.recording.scenes_of_notifications import listened
 
@@ -108,43 +107,6 @@ def a_success_is_no_recovery_while_another_run_takes_too_long() -> Scene:
     cluster.do(RaiseAlarms, too_long=(slow.id,))
     cluster.finish(cluster.start(cluster.run(job, "quick")))
     assert [it.notice.kind for it in cluster.state.deliveries.values()] == ["too_long"]
-    return cluster
-
-
-@scene
-def the_upgrade_records_which_alerts_were_received() -> Scene:
-    cluster = Scene(*(node(name, version="0.7.0", level=7) for name in ("n1", "n2", "n3")))
-    cluster.state.level = 6
-    cluster.begin_with(notify_settings={"cluster": NotifySettings(channels=("pager",))})
-    cluster.do(PutChannel, channel=replace(webhook("pager"), kind="pagerduty"))
-    for name, on in (("usual", ()), ("endless", ("failure",)), ("unsent", ("late",))):
-        job = cluster.job(name, notify=Notify(on=on))
-        cluster.finish(cluster.start(cluster.run(job)), RunState.FAILED)
-    muted = cluster.job("muted")
-    cluster.finish(cluster.start(cluster.run(muted, "before")), RunState.FAILED)
-    _deliver(cluster)
-    cluster.do(MuteJob, job_id=muted.id, muted=True)
-    cluster.finish(cluster.start(cluster.run(muted, "during")), RunState.FAILED)
-    cluster.do(RaiseLevel, level=7)
-    assert sum("/failure/" in it for it in ALERTED.of(cluster.state)) == 2
-    return cluster
-
-
-@scene
-def the_upgrade_finds_the_alerts_that_got_no_end() -> Scene:
-    cluster = Scene(*(node(name, version="0.7.0", level=7) for name in ("n1", "n2", "n3")))
-    cluster.state.level = 5
-    cluster.begin_with(notify_settings={"cluster": NotifySettings(channels=("pager",))})
-    cluster.do(PutChannel, channel=replace(webhook("pager"), kind="pagerduty"))
-    for name in ("deleted", "muted", "recovered"):
-        cluster.finish(cluster.start(cluster.run(cluster.job(name))), RunState.FAILED)
-    cluster.wait(10)
-    cluster.do(DeleteJob, job_id="id-deleted")
-    for job in (cluster.job("muted", notify=Notify(muted=True)), cluster.job("recovered")):
-        cluster.finish(cluster.start(cluster.run(job)))
-    _deliver(cluster)
-    cluster.do(RaiseLevel, level=7)
-    assert sorted(INCIDENTS.of(cluster.state)) == ["pager/job/id-deleted", "pager/job/id-muted"]
     return cluster
 
 

@@ -1,4 +1,4 @@
-"""Approvals since feature level 4: workflows, kills, delayed runs and the owners of tokens."""
+"""Approvals: workflows, kills, delayed runs and the owners of tokens."""
 
 from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
 from croncord.domain.model import Dependency, Parameter, Target, WaitCondition
@@ -12,8 +12,8 @@ from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.webhooks import PutJobAddress
 from tests.recording.scene import MINUTE, Scene, scene
+from tests.recording.scenes_of_edge_cases import add_requester
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_2_more import add_requester
 
 
 def _active(cluster: Scene, name: str) -> Run:

@@ -1,4 +1,4 @@
-"""The details of attempts since feature level 5."""
+"""The details of attempts."""
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState

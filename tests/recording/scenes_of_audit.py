@@ -1,4 +1,4 @@
-"""Audit entries since feature level 4: events, the inputs of runs, and the node of an admin token."""
+"""Audit entries: events, the inputs of runs, and the node of an admin token."""
 
 from croncord.domain.model import JobSpec, Parameter
 from croncord.state.audit import RecordEvent

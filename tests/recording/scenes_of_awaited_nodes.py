@@ -1,4 +1,4 @@
-"""The removal of nodes that have not returned, since feature level 7."""
+"""The removal of nodes that have not returned."""
 
 from croncord.state.cluster.awaited import BY_RECOVER
 from croncord.state.cluster.nodes import RemoveNode

@@ -1,4 +1,4 @@
-"""Backfills since feature level 7."""
+"""Backfills."""
 
 from croncord.domain.model import Dependency
 from croncord.state.runs.backfills import Backfill, CancelBackfill

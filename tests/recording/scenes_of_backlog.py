@@ -1,4 +1,4 @@
-"""The backlog of run records, since feature level 6."""
+"""The backlog of run records."""
 
 from croncord.domain.model import Dependency
 from croncord.domain.notifications.model import Notify

@@ -1,4 +1,4 @@
-"""Changes of many jobs since feature level 4."""
+"""Changes of many jobs."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""Workflow steps without work, since feature level 5."""
+"""Workflow steps without work."""
 
 from croncord.domain.model import Dependency, ExitCodes, ForEach, Retries
 from croncord.domain.runs.lifecycle import RunState

@@ -1,4 +1,4 @@
-"""Business calendars since feature level 4."""
+"""Business calendars."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""Node capabilities, since feature level 4."""
+"""Node capabilities."""
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import Container, Target

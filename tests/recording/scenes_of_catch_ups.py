@@ -1,4 +1,4 @@
-"""`misfire.if_host_was_up`, since feature level 6."""
+"""`misfire.if_host_was_up`."""
 
 from datetime import timedelta
 

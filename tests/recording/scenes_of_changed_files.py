@@ -1,4 +1,4 @@
-"""Files that change or lose their node before the start, since feature level 5."""
+"""Files that change or lose their node before the start."""
 
 from datetime import date, timedelta
 

@@ -1,4 +1,4 @@
-"""Health checks that keep failing, since feature level 7."""
+"""Health checks that keep failing."""
 
 from msgspec.structs import replace
 
@@ -8,7 +8,7 @@ from croncord.state.notifications.cluster_problems import SetClusterProblem
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_jobs import webhook
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_6_problems import deliver
+from tests.recording.scenes_of_problems import deliver
 
 
 @scene

@@ -1,4 +1,4 @@
-"""What came with level 3."""
+"""Edits that meet a clock that is set back."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""The container fields of feature level 5."""
+"""The further fields of a container job."""
 
 from croncord.domain.model import Container
 from tests.recording.scene import Scene, node, scene

@@ -1,4 +1,4 @@
-"""The definition of container jobs since feature level 4."""
+"""The definition of container jobs."""
 
 from croncord.domain.model import Container
 from tests.recording.scene import Scene, scene

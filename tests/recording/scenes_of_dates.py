@@ -1,4 +1,4 @@
-"""Complete dates, and waits for a job's own previous date, since feature level 5."""
+"""Complete dates, and waits for a job's own previous date."""
 
 from datetime import date, timedelta
 

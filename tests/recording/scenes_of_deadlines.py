@@ -1,4 +1,4 @@
-"""Deadlines without a success, and skips that last, since feature level 4."""
+"""Deadlines without a success, and skips that last."""
 
 from croncord.domain.model import Dependency, ExitCodes, ForEach, Job, Target, WaitCondition
 from croncord.domain.notifications.model import Notify
@@ -48,7 +48,7 @@ def a_missed_deadline_settles_earlier_times_but_no_later_one() -> Scene:
 
 @scene
 def nothing_to_do_waives_the_deadlines_of_its_own_time() -> Scene:
-    """So does a skip by a calendar. From feature level 6, an idle repetition waives none."""
+    """So does a skip by a calendar. An idle repetition waives none."""
     cluster = Scene()
     first = cluster.job("a", must_end_by="1h", exit_codes=ExitCodes(nothing=(99,)))
     last = cluster.job("b", must_end_by="1h", after=(Dependency(job="a"),))
@@ -60,7 +60,7 @@ def nothing_to_do_waives_the_deadlines_of_its_own_time() -> Scene:
         cluster.do(Backfill, job_id=first.id, backfill_id=name, **fields)
         run = cluster.start(*cluster.state.runs_of_job(first.id))
         cluster.finish(run, RunState.FAILED, exit_code=99)
-    assert _unmet(cluster, last) == ([kept.id] if cluster.LEVEL < 6 else [kept.id, waived.id])
+    assert _unmet(cluster, last) == [kept.id, waived.id]
     return cluster
 
 

@@ -1,4 +1,4 @@
-"""Deferred runs and the alert for the cluster's own delay, since feature level 4."""
+"""Deferred runs and the alert for the cluster's own delay."""
 
 from datetime import timedelta
 

@@ -1,4 +1,4 @@
-"""The delegations of autonomous jobs since feature level 6."""
+"""The delegations of autonomous jobs."""
 
 from croncord.domain.delegation import Entry
 from croncord.domain.model import Dependency, Job, JobSpec, Target
@@ -9,11 +9,11 @@ from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.jobs import PauseJob, PutJob
 from croncord.state.runs.kills import RequestKill
 from tests.recording.scene import Scene, at, node, scene
-from tests.recording.scenes_since_5_adoptions import change, start
+from tests.recording.scenes_of_adoptions import change, start
 
 
 def _delegated(**target) -> tuple[Scene, Job]:
-    cluster = Scene(*(node(name, level=6) for name in ("n1", "n2", "n3")))
+    cluster = Scene(*(node(name, level=7) for name in ("n1", "n2", "n3")))
     return cluster, cluster.job("a", autonomous=True, target=Target(**target))
 
 

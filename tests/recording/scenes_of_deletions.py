@@ -1,4 +1,4 @@
-"""Deleted jobs, former names and moves between sources, since feature level 5."""
+"""Deleted jobs, former names and moves between sources."""
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from croncord.state.sources.managed_jobs import RecordChange
 from croncord.state.sources.table import SOURCES
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_4_pings import _ping_url
+from tests.recording.scenes_of_pings import _ping_url
 
 
 def restore(cluster: Scene, job, **fields) -> None:

@@ -1,4 +1,4 @@
-"""Alerts since feature level 4: dropped runs, and deadlines of jobs that have no run."""
+"""Alerts: dropped runs, and deadlines of jobs that have no run."""
 
 from croncord.domain.model import Dependency
 from croncord.domain.notifications.model import Notify

@@ -1,4 +1,4 @@
-"""More of what came with level 2: clocks that are set back, approval that comes too late, bounds."""
+"""Clocks that are set back, approvals that come too late, and limits."""
 
 from datetime import timedelta
 
@@ -199,7 +199,7 @@ def outdated_next_times_are_ignored_when_the_clock_is_set_back() -> Scene:
 
 
 def add_requester(cluster: Scene) -> None:
-    """Create the user of all requests, whose permission a delayed run needs from feature level 4."""
+    """Create the user of all requests, whose permission a delayed run needs."""
     cluster.do(PutUser, user=User(name="ada", role="admin", password="", created_at=cluster.now))
 
 
@@ -271,13 +271,14 @@ def a_join_does_not_wait_for_an_unrelated_step() -> Scene:
 
 @scene
 def a_user_confirms_the_kill_of_a_lost_run_only_below_level_4() -> Scene:
+    """Only the node confirms it. The name is the key of recorded journals."""
     cluster = Scene()
     run = cluster.start(cluster.run(cluster.job("a")))
     cluster.do(RequestKill, run_id=run.id)
     cluster.conclude(run, RunState.LOST, Reason.NODE_DOWN)
     result = RunResult(run_id=run.id, attempt=1, state=RunState.KILLED, finished_at=cluster.now)
     cluster.do(FinishRuns, node=run.node, results=(result,))
-    assert bool(cluster.look(run.id).kill.confirmed_at) == (cluster.LEVEL < 4)
+    assert not cluster.look(run.id).kill.confirmed_at
     return cluster
 
 

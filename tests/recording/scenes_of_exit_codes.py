@@ -1,4 +1,4 @@
-"""Exit codes and `@after-end` since feature level 4."""
+"""Exit codes and `@after-end`."""
 
 from croncord.domain.model import Dependency, ExitCodes, Notify, Retries
 from croncord.domain.runs.lifecycle import RunState, Trigger

@@ -1,4 +1,4 @@
-"""Open failures, since feature level 5."""
+"""Open failures."""
 
 from datetime import date
 

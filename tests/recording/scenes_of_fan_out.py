@@ -1,4 +1,4 @@
-"""Fan-out over the items of an upstream job, since feature level 4."""
+"""Fan-out over the items of an upstream job."""
 
 from croncord.domain.model import Dependency, ForEach
 from croncord.domain.runs.record import Messages

@@ -1,4 +1,4 @@
-"""Runs that wait for files, since feature level 4."""
+"""Runs that wait for files."""
 
 from datetime import date
 

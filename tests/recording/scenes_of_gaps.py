@@ -1,4 +1,4 @@
-"""The run that decides a business date, and the gaps of that date, since feature level 5."""
+"""The run that decides a business date, and the gaps of that date."""
 
 from msgspec.structs import replace
 
@@ -11,10 +11,10 @@ from croncord.state.waiting.commands import ExpireWaits
 from croncord.state.waiting.date_results import DateResult, date_result
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.recording.scene import Scene, at, scene
+from tests.recording.scenes_of_changed_files import NEW, find
+from tests.recording.scenes_of_dates import DAY, LOAD, _begin, _run
+from tests.recording.scenes_of_edge_cases import add_requester
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_2_more import add_requester
-from tests.recording.scenes_since_5_dates import DAY, LOAD, _begin, _run
-from tests.recording.scenes_since_5_files import NEW, find
 
 EVERY_NODE = Target(every_node=True)
 

@@ -1,4 +1,4 @@
-"""Late results and stops of run groups, since feature level 4."""
+"""Late results and stops of run groups."""
 
 from croncord.domain.model import ForEach, Rollout
 from croncord.domain.runs.group_verdict import Tally
@@ -8,7 +8,7 @@ from croncord.state.groups.group import GROUPS
 from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.recording.scene import Scene, scene
-from tests.recording.scenes_since_4_rollouts import begun, members
+from tests.recording.scenes_of_rollouts import begun, members
 
 
 def _lose(cluster: Scene, run: Run) -> Run:

@@ -1,4 +1,4 @@
-"""Adopted jobs that have nothing to do, since feature level 6."""
+"""Adopted jobs that have nothing to do."""
 
 from croncord.domain.model import ExitCodes
 from croncord.domain.runs.lifecycle import RunState

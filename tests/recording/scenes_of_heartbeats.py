@@ -1,4 +1,4 @@
-"""Heartbeat jobs since feature level 6."""
+"""Heartbeat jobs."""
 
 from croncord.domain.model import JobSpec
 from croncord.state.cluster.clock import RescheduleJobs
@@ -7,7 +7,7 @@ from croncord.state.jobs import PutJob
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from tests.recording.scene import Scene, at, scene
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_4_pings import _ping_url
+from tests.recording.scenes_of_pings import _ping_url
 
 
 @scene

@@ -1,4 +1,4 @@
-"""Held runs, and the evidence that a rollout needs, since feature level 5."""
+"""Held runs, and the evidence that a rollout needs."""
 
 from croncord.domain.model import Container, Dependency, ExitCodes, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -8,7 +8,7 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs.holds import Hold, HoldRuns
 from tests.recording.scene import Scene, node, scene
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_4_rollouts import members
+from tests.recording.scenes_of_rollouts import members
 
 EVERY_NODE = Target(every_node=True)
 

@@ -1,12 +1,12 @@
-"""Changes of an adopted entry on its host, since feature level 6."""
+"""Changes of an adopted entry on its host."""
 
 from msgspec.structs import replace
 
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions, StartAdoptions
 from croncord.state.adoptions.table import ADOPTIONS, Baseline
 from tests.recording.scene import MINUTE, NOON, Scene, scene
+from tests.recording.scenes_of_adoptions import change, start
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_5_adoptions import change, start
 
 
 @scene

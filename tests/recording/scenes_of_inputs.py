@@ -1,4 +1,4 @@
-"""Inputs since feature level 4: encrypted and rejected outputs, and renamed parameters."""
+"""Inputs: encrypted and rejected outputs, and renamed parameters."""
 
 from croncord.domain.model import Parameter
 from croncord.domain.runs.record import Messages

@@ -1,4 +1,4 @@
-"""The open failures of items and of moved steps, since feature level 5."""
+"""The open failures of items and of moved steps."""
 
 from msgspec.structs import replace
 
@@ -10,9 +10,9 @@ from croncord.domain.runs.record import Messages, Run
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.groups.repeating import GroupRepetition
 from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_gaps import rerun
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_4_rollouts import members
-from tests.recording.scenes_since_5_gaps import rerun
+from tests.recording.scenes_of_rollouts import members
 
 
 def _run_group(cluster: Scene, job: Job, *failing: str, **fields) -> list[Run]:
@@ -77,7 +77,7 @@ def a_continued_group_closes_only_the_items_that_did_work() -> Scene:
 
 @scene
 def a_step_after_a_moved_job_replaces_the_failed_step() -> Scene:
-    """The upstream job ran on every node and now runs once. The failure closes from level 6."""
+    """The upstream job ran on every node and now runs once. The failure closes."""
     cluster = Scene()
     extract = cluster.job("extract", target=Target(every_node=True, nodes=("n2",)))
     load = cluster.job("load", after=(Dependency(job="extract"),))
@@ -86,5 +86,5 @@ def a_step_after_a_moved_job_replaces_the_failed_step() -> Scene:
     cluster.job("extract")
     cluster.finish(cluster.start(rerun(cluster, replace(first, target=""))))
     cluster.finish(cluster.start(*cluster.state.runs_of_job(load.id)))
-    assert bool(cluster.state.failures) == (cluster.LEVEL == 5)
+    assert not cluster.state.failures
     return cluster

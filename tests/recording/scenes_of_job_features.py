@@ -1,4 +1,4 @@
-"""What came with level 2."""
+"""Parameters, files, workflows, approvals, webhooks, channels of teams, and the feature level."""
 
 from datetime import timedelta
 
@@ -314,9 +314,8 @@ def a_job_waits_for_all_of_several() -> Scene:
         "failed_run": failed.id,
         "flow": failed.flow_id,
         "nominal_time": failed.nominal_time,
+        "inherited": failed.inherited,
     }
-    if Scene.LEVEL >= 4:
-        wanted["inherited"] = failed.inherited
     for fields in (
         {"job_id": "gone"},
         {"upstream": failed.upstream, "environment": {"A": "b"}},

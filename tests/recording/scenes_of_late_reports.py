@@ -1,4 +1,4 @@
-"""The failures and alerts of autonomous jobs since feature level 6."""
+"""The failures and alerts of autonomous jobs."""
 
 from croncord.domain.delegation import Entry
 from croncord.domain.model import Job, Retries, Target
@@ -11,9 +11,9 @@ from tests.recording.scene import Scene, at, node, scene
 from tests.recording.scenes_of_notifications import listened
 
 
-def silent_for_four_times(level=6, **fields) -> tuple[Scene, Job]:
+def silent_for_four_times(**fields) -> tuple[Scene, Job]:
     cluster = listened("chat")
-    cluster.do(PutNode, node=node("w1", level=level))
+    cluster.do(PutNode, node=node("w1", level=7))
     job = cluster.job("a", autonomous=True, target=Target(nodes=("w1",)), **fields)
     for _ in range(4):
         cluster.tick(job)

@@ -1,4 +1,4 @@
-"""Limits for each caller since feature level 4, and the last use of API tokens."""
+"""Limits for each caller, and the last use of API tokens."""
 
 from croncord.domain.auth.credentials import JobAddress, Token
 from croncord.state.auth.tokens import PutToken, RecordTokenUse

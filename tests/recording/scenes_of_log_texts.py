@@ -1,4 +1,4 @@
-"""Texts in a log that fail a run, since feature level 7."""
+"""Texts in a log that fail a run."""
 
 from croncord.domain.model import ExitCodes, Retries
 from croncord.domain.runs.lifecycle import RunState

@@ -1,4 +1,4 @@
-"""Unconfirmed email and OAuth for SMTP, since feature level 4."""
+"""Unconfirmed email and OAuth for SMTP."""
 
 from croncord.domain.notifications.model import Smtp, SmtpOAuth
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest

@@ -1,4 +1,4 @@
-"""Managed jobs since feature level 4: rejected edits, overrides and drift."""
+"""Managed jobs: rejected edits, overrides and drift."""
 
 from msgspec.structs import replace
 

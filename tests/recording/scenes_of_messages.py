@@ -1,22 +1,21 @@
-"""Messages for idle channels, and acknowledgments from before feature level 6."""
+"""Messages for idle channels, and acknowledgments without a stored cause."""
 
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import Notification, ProblemChange
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.notifications.channels import PutChannel
 from croncord.state.notifications.keep_alive import KeepChannelsAlive
 from croncord.state.notifications.reports import ProblemMessage, ReportProblems
 from croncord.state.notifications.timed_alerts import RaiseAlarms
-from tests.recording.scene import Scene, at, node, scene
+from tests.recording.scene import Scene, at, scene
+from tests.recording.scenes_of_acknowledgments import DAY, fail
+from tests.recording.scenes_of_adoptions import change, start
 from tests.recording.scenes_of_jobs import webhook
+from tests.recording.scenes_of_late_reports import report_times, silent_for_four_times
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_5_adoptions import change, start
-from tests.recording.scenes_since_6_late_reports import report_times, silent_for_four_times
-from tests.recording.scenes_since_6_problems import deliver
-from tests.recording.scenes_since_7_acknowledgments import DAY, fail
+from tests.recording.scenes_of_problems import deliver
 
 
 @scene
@@ -41,12 +40,11 @@ def only_an_idle_teams_channel_gets_a_message() -> Scene:
 
 @scene
 def an_acknowledgment_without_a_stored_cause_outlasts_an_equal_failure() -> Scene:
-    cluster = Scene(*(node(name, version="0.7.0", level=7) for name in ("n1", "n2", "n3")))
-    cluster.state.level = 5
-    cluster.begin_with()
+    cluster = Scene()
     job = cluster.job("load", expect_within_seconds=7 * DAY)
     cluster.do(AcknowledgeFailure, job_id=job.id, run_id=fail(cluster, job, "a").id)
-    cluster.do(RaiseLevel, level=7)
+    (failure,) = cluster.state.failures.of_job(job.id)
+    cluster.begin_with(failures={failure.key: replace(failure, cause="")})
     fail(cluster, job, "b")
     assert cluster.state.failures.of_job(job.id)[0].acknowledgment
     return cluster
@@ -55,7 +53,7 @@ def an_acknowledgment_without_a_stored_cause_outlasts_an_equal_failure() -> Scen
 @scene
 def a_backlog_keeps_its_distinct_errors() -> Scene:
     """A variant of a known error is listed after another error."""
-    cluster, job = silent_for_four_times(level=7)
+    cluster, job = silent_for_four_times()
     report_times(cluster, job, *["started"] * 4)
     runs = cluster.state.in_order(it for it in cluster.state.runs_of_job(job.id) if it.node)
     for run, error in zip(runs, ("at 41 C", "at 42 C", "md0 is degraded", "at 41 C"), strict=True):

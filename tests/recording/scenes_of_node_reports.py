@@ -1,4 +1,4 @@
-"""Incomplete, late and repeated reports of autonomous jobs, since feature level 6."""
+"""Incomplete, late and repeated reports of autonomous jobs."""
 
 from datetime import date
 
@@ -9,7 +9,7 @@ from croncord.domain.model import Job, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.cluster.clock import NextTick, RescheduleJobs
-from croncord.state.cluster.nodes import DrainNode, MarkNodes, PutNode, RemoveNode
+from croncord.state.cluster.nodes import DrainNode, MarkNodes, PutNode
 from croncord.state.delegations.expecting import ExpireReports
 from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.delegations.reports import JobReport, ReportRuns
@@ -21,9 +21,9 @@ from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.scheduling import Decision
 from tests.recording.scene import Scene, at, node, scene
-from tests.recording.scenes_since_5_dates import DAY, LOAD, _begin
-from tests.recording.scenes_since_5_deletions import restore
-from tests.recording.scenes_since_6_delegations import _delegated
+from tests.recording.scenes_of_dates import DAY, LOAD, _begin
+from tests.recording.scenes_of_delegations import _delegated
+from tests.recording.scenes_of_deletions import restore
 
 
 def _entry(seconds: int, action: Action = "started", **fields) -> Entry:
@@ -106,13 +106,13 @@ def a_late_report_takes_its_workflow_run_from_the_failure() -> Scene:
 
 @scene
 def a_recalled_node_returns_its_catch_ups() -> Scene:
-    """The leader gets both at feature level 6, and only the first above it."""
+    """The leader gets only the first."""
     cluster, job = _delegated(nodes=("n2",))
     first, second = cluster.tick(job), cluster.tick(job)
     cluster.do(DrainNode, name="n2", draining=True)
     _report(cluster, job, _entry(60, "returned"), _entry(120, "returned"), is_final=True)
     assert cluster.look(first.id).state is RunState.PENDING
-    assert (cluster.look(second.id).state is RunState.MISSED) == (cluster.LEVEL > 6)
+    assert cluster.look(second.id).state is RunState.MISSED
     return cluster
 
 
@@ -202,13 +202,10 @@ def a_delegation_from_a_backup_lasts_until_its_node_has_joined() -> Scene:
     owner = cluster.state.delegations.of_job(job.id)["n2"]
     cluster.state.delegations.put(replace(owner, outlasts_node=True))
     cluster.begin_with()
-    is_kept = cluster.state.level >= 7  # for the node's reports; a removal would end it
-    if not is_kept:
-        cluster.do(RemoveNode, name="n2")
     cluster.do(PutNode, node=node("n2", disk="new disk", joining=True))
     assert cluster.state.delegations
     cluster.do(PutNode, node=node("n2", disk="new disk"))
-    assert bool(cluster.state.delegations) == is_kept
+    assert cluster.state.delegations  # for the node's reports
     return cluster
 
 

@@ -1,4 +1,4 @@
-"""Node alerts, and nodes as the cause of late and missed runs, since feature level 5."""
+"""Node alerts, and nodes as the cause of late and missed runs."""
 
 from datetime import timedelta
 

@@ -1,4 +1,4 @@
-"""The event `output` since feature level 6."""
+"""The event `output`."""
 
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import RunState

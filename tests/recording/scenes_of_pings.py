@@ -1,4 +1,4 @@
-"""External runs since feature level 4: run IDs, logs, alerts and timeouts."""
+"""External runs: run IDs, logs, alerts and timeouts."""
 
 import msgspec
 
@@ -69,7 +69,7 @@ def external_runs_time_out() -> Scene:
 
 @scene
 def a_result_without_a_start_gets_its_own_record() -> Scene:
-    """Only a ping without a run ID, while no run is active, uses a start from below level 4."""
+    """Only a ping without a run ID, while no run is active, uses the start in the ping URL."""
     cluster = Scene()
     job = cluster.job("dump")
     url = _ping_url(cluster, job)

@@ -1,4 +1,4 @@
-"""Reserved nodes, members without jobs and ephemeral workers, since feature level 4."""
+"""Reserved nodes, members without jobs and ephemeral workers."""
 
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import Reason, RunState

@@ -1,4 +1,4 @@
-"""Reports of open problems, since feature level 6."""
+"""Reports of open problems."""
 
 from msgspec.structs import replace
 

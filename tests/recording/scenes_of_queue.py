@@ -1,4 +1,4 @@
-"""Alerts before routine notifications, since feature level 7."""
+"""Alerts before routine notifications."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""Timed pauses, mutes and lasting acknowledgments since feature level 6."""
+"""Timed pauses, mutes and lasting acknowledgments."""
 
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import RunState

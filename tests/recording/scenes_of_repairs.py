@@ -1,4 +1,4 @@
-"""Repairs since feature level 6."""
+"""Repairs."""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,4 @@
-"""What the cluster keeps of a removed node for its replacement, since feature level 7."""
+"""What the cluster keeps of a removed node for its replacement."""
 
 from msgspec.structs import replace
 

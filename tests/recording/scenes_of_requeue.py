@@ -1,4 +1,4 @@
-"""Requeued runs since feature level 6."""
+"""Requeued runs."""
 
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState

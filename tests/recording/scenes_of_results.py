@@ -1,4 +1,4 @@
-"""Job results since feature level 4: the newest run of each node."""
+"""Job results: the newest run of each node."""
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Reason, RunState

@@ -1,4 +1,4 @@
-"""The default retention since feature level 6."""
+"""The default retention."""
 
 from croncord.domain.model import Retention
 from croncord.state.cluster.retention import SetDefaultRetention

@@ -1,4 +1,4 @@
-"""Retries since feature level 6."""
+"""Retries."""
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState

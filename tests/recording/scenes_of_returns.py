@@ -1,4 +1,4 @@
-"""Nodes that join again and runs that started early, since feature level 7."""
+"""Nodes that join again and runs that started early."""
 
 from croncord.domain.delegation import EARLY_MAX, Entry
 from croncord.domain.model import Job, Target

@@ -1,4 +1,4 @@
-"""Job rights since feature level 4: foreign tags and suspended dependencies."""
+"""Job rights: foreign tags and suspended dependencies."""
 
 from croncord.domain.model import Dependency, Job, Parameter
 from croncord.domain.runs.record import GivenSecret

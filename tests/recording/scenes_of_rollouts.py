@@ -1,4 +1,4 @@
-"""Rolling runs, since feature level 4."""
+"""Rolling runs."""
 
 from croncord.domain.model import Dependency, ForEach, Rollout
 from croncord.domain.runs.group_verdict import Tally

@@ -1,4 +1,4 @@
-"""Saving jobs since feature level 5."""
+"""Saving jobs."""
 
 from croncord.state.jobs import PauseJob, PutJob
 from tests.recording.scene import Scene, scene

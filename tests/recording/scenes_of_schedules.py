@@ -1,4 +1,4 @@
-"""Scheduled runs since feature level 7."""
+"""Scheduled runs."""
 
 from croncord.domain.runs.lifecycle import Reason, RunState
 from tests.recording.scene import Scene, at, scene

@@ -1,4 +1,4 @@
-"""Git sources since feature level 5: the content of commits, warnings and excluded files."""
+"""Git sources: the content of commits, warnings and excluded files."""
 
 from croncord.domain.source_model import PendingCommit, SourceSpec, SyncWarning, SyncWarnings
 from croncord.state.sources.apply import ApplySource

@@ -1,4 +1,4 @@
-"""Git sources since feature level 4: settings, status, notifications and applied commits."""
+"""Git sources: settings, status, notifications and applied commits."""
 
 from croncord.domain.source_model import ManagedJob, PendingCommit, SourceCredential, SourceSpec
 from croncord.state.secrets import Reseal, Resealed

@@ -1,4 +1,4 @@
-"""The variables of a delayed run whose job gets another Unix user, since feature level 7."""
+"""The variables of a delayed run whose job gets another Unix user."""
 
 from croncord.state.runs.delayed import BeginLaterRuns
 from tests.recording.scene import Scene, at, scene

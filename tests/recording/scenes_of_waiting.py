@@ -1,4 +1,4 @@
-"""Runs that wait for other jobs, since feature level 4."""
+"""Runs that wait for other jobs."""
 
 from datetime import date, timedelta
 
@@ -19,8 +19,8 @@ from croncord.state.waiting.commands import (
 )
 from croncord.state.waiting.date_results import DateResult
 from tests.recording.scene import MINUTE, Scene, at, scene
+from tests.recording.scenes_of_edge_cases import add_requester
 from tests.recording.scenes_of_notifications import listened
-from tests.recording.scenes_since_2_more import add_requester
 
 DAY = date(2025, 12, 31)
 

@@ -1,10 +1,11 @@
-"""What a worker's reports and reconnections may claim since feature level 7."""
+"""What a worker's reports and reconnections may claim."""
+
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.delegation import Entry
 from croncord.domain.model import Dependency, Job, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.delegations.reports import JobReport, ReportRuns
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
@@ -15,9 +16,9 @@ _ON_WORKER = Target(nodes=("w1",))
 _ON_MEMBER = Target(nodes=("n1",))
 
 
-def _with_worker(kind: type[Scene] = Scene) -> Scene:
+def _with_worker() -> Scene:
     release = {"level": 7, "version": "0.7.0"}
-    return kind(node("n1", **release), node("w1", role="worker", http="", raft="", **release))
+    return Scene(node("n1", **release), node("w1", role="worker", http="", raft="", **release))
 
 
 def _delegated_between_other_versions(cluster: Scene) -> Job:
@@ -45,8 +46,8 @@ def _report(cluster: Scene, job: Job, action: str, *versions: int) -> None:
     cluster.do(ReportRuns, node="w1", instance="", member="n1", reports=(report,))
 
 
-def _cluster_with_secret(kind: type[Scene] = Scene) -> Scene:
-    cluster = _with_worker(kind)
+def _cluster_with_secret() -> Scene:
+    cluster = _with_worker()
     secret = Secret(name="DB", sealed=b"sealed", key_id="k", updated_at=at(0), updated_by="")
     cluster.do(PutSecret, secret=secret)
     return cluster
@@ -70,17 +71,14 @@ def a_node_returns_only_one_time() -> Scene:
     return cluster
 
 
-class _BeforeUpgrade(Scene):
-    LEVEL = 6
-
-
 @scene
 def a_delegation_from_feature_level_6_continues() -> Scene:
-    """The upgrade records the secret of the run that was reported with another version."""
-    cluster = _cluster_with_secret(_BeforeUpgrade)
+    """A stored delegation can lack its first version. The name is the key of recorded journals."""
+    cluster = _cluster_with_secret()
     job = _delegated_between_other_versions(cluster)
-    _report(cluster, job, "started", 1)
-    cluster.do(RaiseLevel, level=7)
+    owner = cluster.state.delegations.of_job(job.id)["w1"]
+    cluster.state.delegations.put(replace(owner, terms=replace(owner.terms, first_version=0)))
+    cluster.begin_with()
     _report(cluster, job, "started", 1, 2, 3, 4)
     return cluster
 

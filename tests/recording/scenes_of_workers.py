@@ -1,4 +1,4 @@
-"""Worker identities since feature level 4: join tokens, keys, labels and removal."""
+"""Worker identities: join tokens, keys, labels and removal."""
 
 from croncord.domain.auth.credentials import Secret, User
 from croncord.domain.node_model import JoinToken

@@ -1,4 +1,4 @@
-"""Workflows since feature level 4: joins over all nodes, inherited values, reruns and renames."""
+"""Workflows: joins over all nodes, inherited values, reruns and renames."""
 
 import msgspec
 

@@ -1,4 +1,4 @@
-"""Time zone rules since feature level 6."""
+"""Time zone rules."""
 
 from datetime import timedelta
 
