@@ -22,16 +22,11 @@ def with_workers(nodes):
     return cluster
 
 
-@pytest.mark.parametrize("level", [4, 5])
-def test_every_node_results_take_linear_time(level):
-    # Below feature level 5, each failing node is in the job's alert state.
-    states = [RunState.SUCCEEDED] if level == 4 else [RunState.FAILED, RunState.SUCCEEDED]
-
+def test_every_node_results_take_linear_time():
     def work(size):
         cluster = with_workers(size)
-        cluster.state.level = level
         job = cluster.add_job(schedule="@manual", target=Target(every_node=True))
-        for second, state in enumerate(states):
+        for second, state in enumerate([RunState.FAILED, RunState.SUCCEEDED]):
             cluster.now = at(second)
             cluster.trigger(job)
             cluster.run_assigned(job, state)
@@ -40,16 +35,8 @@ def test_every_node_results_take_linear_time(level):
     assert_linear(work, 1600)
 
 
-@pytest.mark.parametrize(
-    ("level", "state"),
-    [
-        (3, RunState.SUCCEEDED),
-        (4, RunState.SUCCEEDED),
-        (5, RunState.SUCCEEDED),
-        (5, RunState.FAILED),
-    ],
-)
-def test_a_node_costs_as_many_calls_and_hashed_bytes_among_many(level, state, monkeypatch):
+@pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.FAILED])
+def test_a_node_costs_as_many_calls_and_hashed_bytes_among_many(state, monkeypatch):
     work, blake2b = Counter(), hashlib.blake2b
 
     def counting(data, **options):
@@ -61,7 +48,6 @@ def test_a_node_costs_as_many_calls_and_hashed_bytes_among_many(level, state, mo
 
     def per_node(nodes):
         cluster = with_workers(nodes)
-        cluster.state.level = level
         job = cluster.add_job(target=Target(every_node=True))
         cluster.now = job.next_due
         work.clear()

@@ -110,7 +110,7 @@ async def member(directory):
         await eventually(lambda: started)
     sessions = started[0]._workers
     try:
-        await eventually(lambda: sessions.replica.state.level == LEVEL and sessions.members())
+        await eventually(sessions.members)
         yield sessions, started[0]._dispatcher
     finally:
         started[0].over.set_result(0)

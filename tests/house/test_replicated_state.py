@@ -2,7 +2,7 @@
 
 import re
 
-from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, OLDEST_LEVEL, Rule
 from croncord.state.commands import COMMAND_TYPES
 from tests.house.test_structure import (
     MODULES,
@@ -32,6 +32,7 @@ NODE_LOCAL = (
 _LEVEL = r"(?:\b|_)(?:level|LEVEL|agreed)(?:\([\w., ]*\))?"
 _COMPARED = r" (?:[<>]=?|[=!]=|(?:not )?in) "
 BARE_COMPARISON = re.compile(rf"{_LEVEL}{_COMPARED}[(\[{{]?\d|\b\d+{_COMPARED}[\w.]*{_LEVEL}(?!\w)")
+MARK = re.compile(r"\b(?:since\(\s*|needs_level(?:: [\w\[\]]+)? = )(\d+)")
 NUMBER_CONSTANT = re.compile(
     r"^ *(_?[A-Z][A-Z\d_]*)(?:: [\w\[\]]+)? = \d+(?: +#.*)?$", re.MULTILINE
 )
@@ -97,7 +98,7 @@ def test_comparisons_with_a_constant_are_recognized():
 
 
 def test_comparisons_with_a_number_are_recognized():
-    bare = ("state.level >= 4", "4 > it.level", "known_level(node) < 2", "level.agreed in (1, 2)")
+    bare = ("state.level >= 4", "4 > it.level", "next_level(state) < 2", "level.agreed in (1, 2)")
     assert all(map(BARE_COMPARISON.search, bare))
     assert not BARE_COMPARISON.search("state.level < AddNote.needs_level")
 
@@ -105,4 +106,20 @@ def test_comparisons_with_a_number_are_recognized():
 def test_each_rule_is_used_and_has_a_supported_feature_level():
     source = "".join(path.read_text() for path in MODULES.values())
     assert set(Rule.__members__) <= set(re.findall(r"\bRule\.(\w+)", source))
-    assert max(rule.level for rule in Rule) <= LEVEL == len(FIRST_RELEASES)
+    assert all(OLDEST_LEVEL < rule.level <= LEVEL for rule in Rule)
+    assert [*FIRST_RELEASES] == [*range(OLDEST_LEVEL, LEVEL + 1)]
+
+
+def test_no_mark_names_a_level_that_every_cluster_has():
+    found = [
+        f"{path.relative_to(ROOT)}: {mark[0]}"
+        for path in MODULES.values()
+        for mark in MARK.finditer(path.read_text())
+        if int(mark[1]) <= OLDEST_LEVEL
+    ]
+    assert found == [], f"remove the mark, or write {LEVEL} for something new"
+
+
+def test_marks_are_recognized():
+    source = 'since(7), since(\n8, "a"), needs_level = 6, needs_level: int = 5, failed_since(1)'
+    assert MARK.findall(source) == ["7", "8", "6", "5"]

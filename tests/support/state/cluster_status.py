@@ -1,4 +1,4 @@
-"""Cluster status from a few fields, read as the CLI reads the response of an older release."""
+"""Cluster status from a few fields, read as the CLI reads a response."""
 
 from croncord.client.typed import Reply
 from croncord.operations.cluster import ClusterView

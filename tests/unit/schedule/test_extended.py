@@ -16,7 +16,6 @@ from croncord.schedule import (
     check_schedule,
     clock_change_notes,
     expression_lines,
-    needs_level_4,
     next_times,
     normalise,
     parse_week,
@@ -24,6 +23,7 @@ from croncord.schedule import (
 )
 from croncord.schedule.english import to_cron
 from croncord.schedule.explain import explain
+from croncord.text.schedule_syntax import is_extended
 
 AFTER = datetime(2027, 5, 1, tzinfo=UTC)
 RULE = "@rrule DTSTART:20270505T070000 RRULE:FREQ="
@@ -114,12 +114,12 @@ def test_times_and_description(typed, times, description):
     check_schedule(expr, "UTC")
     assert ", ".join(f"{at:%m-%d %H}" for at in next_times(expr, "UTC", AFTER, 2)) == times
     assert explain(expr) == description
-    assert needs_level_4(expr)
+    assert is_extended(expr)
 
 
 @pytest.mark.parametrize("expr", ["0 9 1 FEB *", "@every 2 d", "@at 2027-01-01 09:00", "@daily"])
-def test_released_syntax_needs_no_new_feature_level(expr):
-    assert not needs_level_4(expr)
+def test_plain_syntax_is_not_extended(expr):
+    assert not is_extended(expr)
     assert after_end_seconds([expr]) is None
 
 

@@ -147,15 +147,6 @@ def test_the_clusters_channels_are_notified_once():
     assert told.count("clock") == 1
 
 
-def test_nothing_is_taken_back_at_level_1():
-    cluster = Cluster()
-    cluster.state.level = 1
-    job = cluster.add_job(schedule="* * * * *")
-    cluster.now = at(90)
-    cluster.be_ahead(DAYS)
-    assert cluster.state.jobs[job.id].next_due > at(DAYS)
-
-
 def test_clocks_that_differ_a_little_take_nothing_back():
     cluster = Cluster()
     job = cluster.add_job(schedule="@every 1s")

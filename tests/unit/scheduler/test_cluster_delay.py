@@ -155,14 +155,6 @@ def test_a_run_that_a_crash_ended_does_not_overlap_the_next(back_at, is_result_f
     assert [run.nominal_time for run in cluster.claim_all()] == [at(120)]
 
 
-def test_a_lost_run_overlaps_until_it_is_noticed_below_feature_level_7():
-    cluster, first = with_first_run()
-    cluster.state.level = 6
-    cluster.run_until(at(22))
-    finish(cluster, first, 10, 22, RunState.LOST)
-    assert skips(cluster) == [(20, "overlap")]
-
-
 def test_a_retry_delay_is_the_jobs_own_overlap():
     cluster, first = with_first_run(retries=Retries(count=1, delay_seconds=15))
     cluster.run_until(at(20.5))
@@ -205,13 +197,6 @@ def test_a_full_queue_is_the_jobs_own_only_while_its_script_runs(is_running, rea
     cluster.scripts = None if is_running else {}
     cluster.run_until(at(30))
     assert skips(cluster) == [(30, reason)]
-
-
-def test_below_feature_level_4_any_active_run_is_an_overlap():
-    cluster, _ = with_first_run()
-    cluster.state.level = 3
-    cluster.run_until(at(20))
-    assert skips(cluster) == [(20, "overlap")]
 
 
 @pytest.mark.parametrize(

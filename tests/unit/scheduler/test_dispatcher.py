@@ -63,7 +63,7 @@ async def test_a_dispatcher_assigns_along_with_a_request_until_it_is_stopped():
     during = await eventually(lambda: replica.what_follows(asked))
     deciding.cancel()
     await asyncio.wait([deciding])
-    (assigned,) = during  # the state is at level 1 yet
+    (assigned,) = during  # no claim, because the node has not reported
     assert isinstance(assigned, AssignRuns)
     assert assigned.term == replica.status().term
     assert replica.what_follows(asked) == ()
@@ -80,7 +80,6 @@ async def test_the_leader_claims_for_a_node_only_after_the_node_has_caught_up(is
     now, spec = clock.now(), JobSpec(name="job", script="true")
     await replica.propose(PutNode(at=now, node=node("n1")))
     await replica.propose(PutJob(at=now, job_id="job", spec=spec, next_due=None))
-    replica.state.level = 3
     asked = TriggerRun(at=now, job_id="job", run_id="run")
     deciding = asyncio.create_task(dispatcher.run())
     await asyncio.sleep(0)
@@ -154,7 +153,6 @@ async def test_a_command_of_a_node_that_sets_its_clock_back_after_the_leader_is_
     replica, machine = AskingReplica("n1"), ManualClock(at(600))
     clock = ClusterClock(machine)
     await replica.start()
-    replica.state.level = 2
     machine.step(-600)
     clock.compare(())
     await machine.advance(UNCONFIRMED_STEP_SECONDS)

@@ -39,12 +39,9 @@ def test_it_is_claimed_too_for_a_node_that_answers():
     assert cluster.state.run(asked.run_id).state is RunState.LOST
 
 
-def test_a_node_claims_itself_while_it_may_be_an_older_release_or_run_what_was_lost():
+def test_a_node_claims_itself_while_it_may_run_what_was_lost():
     cluster = Cluster("n1", "n2")
     job = cluster.add_job(schedule="@manual")
-    cluster.state.level = 2
-    assert len(along(cluster, ask(cluster, job), "n2")) == 1
-    cluster.state.level = 3
     asked = ask(cluster, job)
     for command in (asked, *along(cluster, asked, "n2")):
         cluster.do(command)

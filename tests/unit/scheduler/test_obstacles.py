@@ -204,14 +204,6 @@ def test_missed_runs_leave_no_open_failure_once_the_job_has_run_again():
     assert failures_of(cluster.state, job) == []
 
 
-def test_below_feature_level_5_the_run_is_skipped_with_the_same_text():
-    cluster = with_fault("down")
-    cluster.state.level = 4
-    cluster.add_job(target=N2)
-    decide_at(cluster, 60, 120, 151)
-    assert ends(cluster) == {("skipped", "overlap", DOWN)}
-
-
 @pytest.mark.parametrize(
     ("target", "text"),
     [

@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.calendar_model import CalendarSpec, Period
-from croncord.domain.feature_level import LEVEL, Rule, needed_level
 from croncord.domain.model import (
     Dependency,
     ForEach,
@@ -19,24 +18,23 @@ from croncord.domain.model import (
 )
 from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.runs.lifecycle import RunState
+from croncord.scheduler import due_ticks
 from croncord.state.calendars import PutCalendar
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.runs.backlog import BACKLOG, RecordBacklog, as_ranges, backlog_record, times_of
-from tests.recording.scenes_of_notifications import webhook
+from tests.recording.scenes_of_jobs import webhook
 from tests.support.builders import Cluster, at
 
 pytestmark = pytest.mark.heavy
 
-IN_ORDER = Rule.RECORD_BACKLOG.level - 1
 SCHEDULE = "*/10 * * * *"
 TIMES = [at(600 * number) for number in range(1, 91)]
 """Fifteen hours on two dates."""
 
 
-def new_cluster(level=LEVEL):
+def new_cluster():
     cluster = Cluster()
-    cluster.state.level = level
     cluster.do(PutChannel(at=at(0), channel=webhook("chat")))
     cluster.do(SetNotifySettings(at=at(0), settings=NotifySettings(channels=("chat",))))
     freeze = CalendarSpec(
@@ -59,7 +57,6 @@ def restart(cluster, late_seconds=100):
 def one_round(cluster):
     commands = cluster.plan().commands
     for command in commands:
-        assert needed_level(command) <= cluster.state.level
         cluster.do(command)
     return commands
 
@@ -82,8 +79,8 @@ def assert_same_result(prepare, result, *, ignored=()):
         prepare(cluster)
         restart(cluster)
         with pytest.MonkeyPatch.context() as patch:
-            if not has_backlog:  # a lower feature level would change other rules too
-                patch.setattr(Rule.RECORD_BACKLOG, "level", LEVEL + 1)
+            if not has_backlog:
+                patch.setattr(due_ticks, "_may_use_backlog", lambda *_: False)
             run_scripts(cluster, result)
         assert bool(BACKLOG.of(cluster.state)) is has_backlog
         cluster.decide()
@@ -170,10 +167,9 @@ def test_failure_handlers_start_in_order_and_delay_no_other_job():
     assert sorted(run.nominal_time for run in runs if run.job == "rollback") == TIMES[:-1]
 
 
-@pytest.mark.parametrize("level", [IN_ORDER, LEVEL])
 @pytest.mark.parametrize(("kind", "width"), [("plain", 1), ("every_node", 3), ("for_each", 2)])
-def test_a_command_creates_a_bounded_number_of_records(level, kind, width):
-    cluster = new_cluster(level)
+def test_a_command_creates_a_bounded_number_of_records(kind, width):
+    cluster = new_cluster()
     cluster.limits = replace(cluster.limits, records=20)
     misfire = Misfire(policy="run_all", window_seconds=7200)
     for name in "ab":
@@ -196,9 +192,8 @@ def test_the_current_run_queues_behind_catch_up_runs_that_fill_their_commands():
     assert {row.nominal_time for row in cluster.rows if row.did_work} == {*TIMES[-3:]}
 
 
-@pytest.mark.parametrize("level", [IN_ORDER, LEVEL])
-def test_a_time_that_becomes_due_does_not_wait_for_late_jobs(level):
-    cluster = new_cluster(level)
+def test_a_time_that_becomes_due_does_not_wait_for_late_jobs():
+    cluster = new_cluster()
     cluster.limits = replace(cluster.limits, records=10, batch=2)
     for name in "abc":
         cluster.add_job(name, SCHEDULE)

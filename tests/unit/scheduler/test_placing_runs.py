@@ -220,21 +220,19 @@ def test_a_node_that_may_be_dead_gets_only_what_no_other_node_may_run(quiet, tar
 
 
 @pytest.mark.parametrize("has", [{"disk": "ssd"}, {"disk ": " ssd"}])
-def test_a_target_saved_with_blanks_by_an_earlier_release_finds_its_node(has):
+def test_a_stored_target_with_blanks_finds_its_node(has):
     cluster = Cluster("n1", "n2")
     cluster.do(PutNode(at=NOON, node=node("n2", labels=has)))
     job = cluster.add_job(schedule="@manual", target=Target(labels={"disk ": " ssd"}))
     assert one_by_one(cluster, job, 2) == ["n2", "n2"]
 
 
-@pytest.mark.parametrize(("level", "runs"), [(1, 0), (2, 1)])
-def test_below_level_2_a_node_that_joins_is_compared_as_the_first_release_does(level, runs):
+def test_a_stored_target_with_blanks_matches_a_node_that_joins():
     cluster = Cluster("n1")
-    cluster.state.level = level
     target = Target(labels={"disk ": " ssd"}, on_join=True)
     cluster.add_job(schedule="@manual", target=target)
     cluster.do(PutNode(at=at(10), node=node("n2", labels={"disk": "ssd"})))
-    assert len(cluster.open_runs()) == runs
+    assert len(cluster.open_runs()) == 1
 
 
 def test_what_a_worker_was_assigned_is_assigned_again_when_it_is_a_member():

@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 
 from croncord.clock.cluster import ClusterClock
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.model import JobSpec, Parameter
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
@@ -24,8 +25,22 @@ from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
 
 HOURLY = "0 * * * *"
-NEEDS_LEVEL_2 = {"parameters": (Parameter(name="MODE", by_schedule={HOURLY: "full"}),)}
+NEEDS_NEW_LEVEL = {"parameters": (Parameter(name="MODE", by_schedule={HOURLY: "full"}),)}
 UNKNOWN_ZONE = {"timezone": "Mars/Olympus"}
+
+
+@pytest.fixture
+def replica(monkeypatch):
+    """A cluster at the old feature level, at which a decision with parameters is too new."""
+
+    def needed_level(value):
+        return LEVEL if "'MODE'" in repr(value) else OLDEST_LEVEL
+
+    for module in ("croncord.scheduler.dispatcher", "croncord.state.cluster.feature_level"):
+        monkeypatch.setattr(f"{module}.needed_level", needed_level)
+    replica = SoloReplica("n1")
+    replica.state.level = OLDEST_LEVEL
+    return replica
 
 
 def add_job(replica, name, due=NOON, **fields):
@@ -58,10 +73,11 @@ async def leading(replica, clock):
         await replica.stop()
 
 
-@pytest.mark.parametrize("fault", [NEEDS_LEVEL_2, UNKNOWN_ZONE], ids=["level", "zone"])
+@pytest.mark.parametrize("fault", [NEEDS_NEW_LEVEL, UNKNOWN_ZONE], ids=["level", "zone"])
 @pytest.mark.parametrize("faulty", [1, 5], ids=["in the same batch", "more than a batch"])
-async def test_jobs_that_cannot_be_decided_do_not_hold_up_the_others(fault, faulty, caplog):
-    replica = SoloReplica("n1")
+async def test_jobs_that_cannot_be_decided_do_not_hold_up_the_others(
+    replica, fault, faulty, caplog
+):
     for number in range(faulty):
         add_job(replica, f"faulty-{number}", **fault)
     add_job(replica, "plain")
@@ -73,12 +89,12 @@ async def test_jobs_that_cannot_be_decided_do_not_hold_up_the_others(fault, faul
     assert [job.undecided for job in overdue] == [1] * faulty
 
 
-async def test_a_postponed_job_is_decided_once_the_cluster_accepts_it(caplog):
-    replica, clock = SoloReplica("n1"), ManualClock(NOON)
-    add_job(replica, "newer", **NEEDS_LEVEL_2)
+async def test_a_postponed_job_is_decided_once_the_cluster_accepts_it(replica, caplog):
+    clock = ManualClock(NOON)
+    add_job(replica, "newer", **NEEDS_NEW_LEVEL)
     async with leading(replica, clock) as dispatcher:
         await eventually(lambda: "could not " in caplog.text, "the refusal")
-        replica.state.level = 2
+        replica.state.level = LEVEL
         await clock.advance(POSTPONE_SECONDS)
         dispatcher._wakeup.set()
         (run,) = await eventually(lambda: replica.state.runs_of_job("newer"), "its run")

@@ -38,11 +38,9 @@ def cluster_with_job(**fields):
     return cluster, cluster.add_job(target=Target(every_node=True), **fields)
 
 
-@pytest.mark.parametrize("level", [5, 6])
 @pytest.mark.parametrize("overlap", ["skip", "allow", "queue_one", "replace"])
-def test_the_run_starts_when_its_node_is_back(level, overlap):
+def test_the_run_starts_when_its_node_is_back(overlap):
     cluster, _ = cluster_with_job(overlap=overlap)
-    cluster.state.level = level
     be_silent(cluster, 45, 75)
     assert not cluster.state.nodes["n3"].up
     come_back(cluster)

@@ -259,14 +259,6 @@ async def test_a_run_on_a_dead_node_frees_its_place_in_a_label_limit(backend):
     assert nodes(backend, "other") == ["n3"]
 
 
-async def test_a_run_ends_during_an_upgrade(backend):
-    backend.state.level = 5
-    await strand(backend)
-    await edit(backend, target=N3)
-    await backend.wait(60)
-    assert results(backend) == [(RunState.MISSED, "n2"), (RunState.RUNNING, "n3")]
-
-
 @pytest.mark.parametrize("overlap", POLICIES)
 async def test_a_run_for_a_dead_node_does_not_block_the_schedule(backend, overlap):
     await backend.job("sync", schedule=EVERY_MINUTE, overlap=overlap)

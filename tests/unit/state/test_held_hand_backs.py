@@ -17,9 +17,8 @@ def set_paused(world, reason, paused):
         world.do(PauseCluster(at=world.now, paused=paused))
 
 
-def handed_back(reason, *, paused_at, is_returned=False, level=7):
+def handed_back(reason, *, paused_at, is_returned=False):
     world = World()
-    world.state.level = level
     world.now = at(min(paused_at, 60))
     world.decide()
     world.now = at(paused_at)
@@ -48,9 +47,8 @@ def test_a_later_pause_holds_the_time_until_it_ends(reason, is_returned):
     assert [(it.nominal_time, it.reason) for it in world.open_runs()] == [(at(60), None)]
 
 
-@pytest.mark.parametrize(("paused_at", "level"), [(30, 7), (65, 6)])
-def test_the_time_is_skipped_within_the_pause_and_below_feature_level_7(paused_at, level):
-    world = handed_back(Reason.CLUSTER_PAUSED, paused_at=paused_at, level=level)
+def test_the_time_is_skipped_within_the_pause():
+    world = handed_back(Reason.CLUSTER_PAUSED, paused_at=30)
     assert not world.open_runs()
     assert [(it.state, it.reason) for it in world.rows] == [
         (RunState.SKIPPED, Reason.CLUSTER_PAUSED)

@@ -84,26 +84,24 @@ def test_one_failure_among_500_nodes_decides_also_after_a_restart():
     cluster.state.check()
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @pytest.mark.parametrize("failing", ["n1", "n2", "n3", "n4"])
-def test_a_failure_on_any_one_node_is_the_state_of_the_job(level, failing):
+def test_a_failure_on_any_one_node_is_the_state_of_the_job(failing):
     cluster = Cluster("n1", "n2", "n3", "n4")
-    cluster.state.level = level
     cluster.add_job(target=EVERY_NODE)
     cluster.run_until(at(61))
     finish_all(cluster, [failing])
     assert cluster.state.last_state("id-job") == "failed"
     assert attention(cluster) == "failed on 1 of 4 nodes"
-    assert bool(cluster.state.results) == (level == 4)
+    assert cluster.state.results
 
 
-def test_a_failure_from_before_the_upgrade_lasts_until_that_node_succeeds():
+def test_a_failure_without_a_stored_result_lasts_until_that_node_succeeds():
     cluster = Cluster()
-    cluster.state.level = 3
     cluster.add_job(target=EVERY_NODE)
     cluster.run_until(at(61))
     finish_all(cluster, ["n2"])
-    cluster.state.level = 4
+    cluster.state.results.clear()
+    cluster.state.rebuild_indexes()
     cluster.run_until(at(121))
     runs = {run.node: run for run in cluster.claim_all()}
     cluster.finish(runs["n1"])

@@ -135,13 +135,6 @@ def test_the_runs_of_other_nodes_neither_hide_nor_replace_a_success(parameters, 
     assert world.listed() == ([at(60)] if succeeded else [])
 
 
-def test_an_overtaken_failure_is_listed_below_feature_level_7():
-    world = World()
-    world.state.level = 6
-    world.fails_after_later_success()
-    assert (world.listed(), world.state.jobs[world.own.id].failures) == ([at(60)], 1)
-
-
 def test_a_success_on_another_node_overtakes_no_failure():
     world = World(("n1", "n2", "n3"))
     world.reports(entry(60, "overlap"), entry(120), on="n2")

@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.state.apply import apply
@@ -34,7 +33,6 @@ class Replicated(Cluster):
 
     def __init__(self) -> None:
         self.copy = ClusterState()
-        self.copy.level = LEVEL
         self.claims: list[tuple[str, int]] = []
         self.fences: dict[tuple[str, int], int] = {}
         super().__init__(*NODES)

@@ -3,7 +3,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
-from croncord.domain.feature_level import needed_level
 from croncord.domain.jobs.container_rules import command_warnings, image_error, user_warnings
 from croncord.domain.jobs.field_text import command_text, parse_command
 from croncord.domain.jobs.schema import file_schema, job_schema
@@ -147,26 +146,6 @@ def test_a_user_of_the_host_together_with_one_of_the_image_gives_a_warning():
     both = JobSpec(name="report", script="true", user="nobody", container=container)
     assert "fail to start" in next(user_warnings(both))
     assert not list(user_warnings(JobSpec(name="report", script="true", container=container)))
-
-
-@pytest.mark.parametrize(
-    ("container", "script", "level"),
-    [
-        ({"volumes": ["/a:/a"], "pull": "always", "network": "host"}, "true", 4),
-        ({"command": ["a"]}, "", 4),
-        ({}, "", 5),
-        ({"args": ["a"]}, "", 5),
-        ({"use_entrypoint": True}, "true", 5),
-        ({"user": "app"}, "true", 5),
-        ({"volumes": ["up:/a"]}, "true", 5),
-        ({"network_name": "shop"}, "true", 5),
-        ({"shm_size": "1G"}, "true", 5),
-        ({"pull": "newer"}, "true", 5),
-    ],
-)
-def test_what_release_0_4_cannot_run_needs_feature_level_5(container, script, level):
-    spec = read_job({"name": "a", "script": script, "container": {"image": "a"} | container})
-    assert needed_level(spec) == level
 
 
 def test_job_from_a_list_cannot_be_saved_without_its_script():

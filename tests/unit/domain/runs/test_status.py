@@ -1,4 +1,4 @@
-"""The status table keeps the answers of release 0.4.0, on which stored journals depend."""
+"""The status table keeps the answers on which stored journals depend."""
 
 import pytest
 

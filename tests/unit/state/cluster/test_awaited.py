@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Reason
 from croncord.service.cluster.job_checks import jobs_without_node
@@ -77,12 +77,6 @@ def test_removing_a_replacement_that_never_started_removes_the_former_host_too(c
 def test_a_worker_cannot_deregister_an_awaited_node(cluster):
     assert remove(cluster, "w1", deregisters=True).refusal.code == "not_found"
     assert [by for by, _ in removals(cluster, "w1")] == [BY_RESTORE]
-
-
-def test_nothing_is_awaited_while_an_older_release_may_be_a_member(cluster):
-    cluster.state.level = Rule.AWAITED_NODES.level - 1
-    assert awaited_nodes(cluster.state) == {}
-    assert remove(cluster, "w1").refusal.code == "not_found"
 
 
 @pytest.mark.parametrize(("days", "awaited"), [(0, ["n2", "w1"]), (30, ["w1"])])

@@ -1,6 +1,7 @@
 """The cluster remembers what a replacement inherits from the previous node of its name."""
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.state.cluster.former_nodes import FormerNode, former_node
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -51,10 +52,10 @@ def test_an_ephemeral_worker_leaves_nothing():
     assert former_node(pool.state, "w1") is None
 
 
-def test_a_worker_that_was_removed_at_feature_level_6_is_known_by_its_keys():
+def test_a_removed_worker_without_a_stored_role_is_known_by_its_keys():
     pool = Pool()
-    pool.state.level = 6
     pool.join()
     pool.apply(RemoveNode, name="w1")
-    assert pool.state.removed["disk of w1"].role is None
+    record = pool.state.removed["disk of w1"]
+    pool.state.removed["disk of w1"] = replace(record, role=None)
     assert former_node(pool.state, "w1") == FormerNode("worker", "", (), {})

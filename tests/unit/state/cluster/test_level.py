@@ -7,22 +7,31 @@ import lmdb
 import msgspec
 import pytest
 
-from croncord.domain.feature_level import LEVEL, drop_unset, needed_level, since
-from croncord.domain.model import JobSpec, Value
+from croncord.domain.feature_level import (
+    FIRST_RELEASES,
+    LEVEL,
+    OLDEST_LEVEL,
+    SPARSE,
+    needed_level,
+    since,
+)
+from croncord.domain.fields import write_sparse
+from croncord.domain.model import JobSpec, SavedView, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import StoreError
 from croncord.raft import journal as journals
 from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.wire import transport as transports
+from croncord.state.audit import audit_entry
 from croncord.state.cluster.feature_level import (
+    EnterLevel,
     NeedsUpgrade,
     RaiseLevel,
     check_level,
     held_by,
     hold_level,
     next_level,
-    nodes_to_upgrade,
     release_level,
 )
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -37,20 +46,21 @@ from tests.support.builders import NOON, Cluster, node
 from tests.support.raft_endpoints import SECRET, End, turn_until
 from tests.support.state.snapshots import through_snapshot
 
-OLD, NEW = "0.1.0", "0.2.0"
+OLD = OLDEST_LEVEL
+NEW = LEVEL
 
 
 class Inner(Value, frozen=True):
-    speed: Annotated[int, since(3)] = 1
+    speed: Annotated[int, since(9)] = 1
 
 
 class Outer(Value, frozen=True):
     size: int = 0
-    colour: Annotated[str, since(2, "green", "blue")] = "red"
+    colour: Annotated[str, since(8, "green", "blue")] = "red"
     inner: Inner = Inner()
     more: tuple[Inner, ...] = ()
-    labels: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012
-    notes: Annotated[list[str], since(3)] = msgspec.field(default_factory=list)
+    labels: Annotated[dict[str, str], since(8), SPARSE] = {}  # noqa: RUF012
+    notes: Annotated[list[str], since(9), SPARSE] = msgspec.field(default_factory=list)
 
 
 class Paint(Command, frozen=True, kw_only=True, tag="Paint"):
@@ -58,22 +68,22 @@ class Paint(Command, frozen=True, kw_only=True, tag="Paint"):
 
 
 class Polish(Paint, frozen=True, kw_only=True, tag="Polish"):
-    needs_level = 2
+    needs_level = 8
 
 
 @pytest.mark.parametrize(
     ("command", "level"),
     [
-        (Paint(at=NOON), 1),
-        (Paint(at=NOON, what=Outer(size=9, colour="black")), 1),
-        (Paint(at=NOON, what=Outer(colour="green")), 2),
-        (Paint(at=NOON, what=Outer(inner=Inner(speed=2))), 3),
-        (Paint(at=NOON, what=Outer(more=(Inner(), Inner(speed=2)))), 3),
-        (Paint(at=NOON, what=Outer(size=9, labels={}, notes=[])), 1),
-        (Paint(at=NOON, what=Outer(labels={"a": "b"})), 2),
-        (Paint(at=NOON, what=Outer(notes=["a"])), 3),
-        (Polish(at=NOON), 2),
-        (PutJob(at=NOON, job_id="j", spec=JobSpec(name="j", script="x"), next_due=None), 1),
+        (Paint(at=NOON), 7),
+        (Paint(at=NOON, what=Outer(size=9, colour="black")), 7),
+        (Paint(at=NOON, what=Outer(colour="green")), 8),
+        (Paint(at=NOON, what=Outer(inner=Inner(speed=2))), 9),
+        (Paint(at=NOON, what=Outer(more=(Inner(), Inner(speed=2)))), 9),
+        (Paint(at=NOON, what=Outer(size=9, labels={}, notes=[])), 7),
+        (Paint(at=NOON, what=Outer(labels={"a": "b"})), 8),
+        (Paint(at=NOON, what=Outer(notes=["a"])), 9),
+        (Polish(at=NOON), 8),
+        (PutJob(at=NOON, job_id="j", spec=JobSpec(name="j", script="x"), next_due=None), 7),
     ],
 )
 def test_a_command_needs_the_level_of_the_newest_thing_that_it_uses(command, level):
@@ -81,16 +91,14 @@ def test_a_command_needs_the_level_of_the_newest_thing_that_it_uses(command, lev
 
 
 def test_unset_fields_with_mutable_defaults_are_left_out_of_json():
-    value = Outer(notes=["a"])
-    fields = msgspec.to_builtins(msgspec.structs.asdict(value)) | {"inner": {"speed": 1}}
-    drop_unset(value, fields)
+    fields = write_sparse(Outer(notes=["a"]))
     assert "labels" not in fields
     assert fields["notes"] == ["a"]
 
 
 def test_the_level_check_enters_dictionaries():
-    ended = Ended(run="r", state=RunState.MISSED, reason=Reason.FILE_REPLACED)
-    assert needed_level(DateResult(problems={"n1": ended})) == 5
+    ended = Ended(run="r", state=RunState.FAILED, reason=Reason.ARTIFACT_NOT_STORED)
+    assert needed_level(DateResult(problems={"n1": ended})) == 8
 
 
 def struct_types(kind):
@@ -108,7 +116,7 @@ def test_no_command_or_stored_value_needs_a_higher_level_for_fields_left_at_thei
     wrong = {}
     for kind in {*struct_types(AnyCommand), *struct_types(StateCopy)}:
         required = {field.name: None for field in msgspec.structs.fields(kind) if field.required}
-        if (level := needed_level(kind(**required))) != getattr(kind, "needs_level", 1):
+        if (level := needed_level(kind(**required))) != getattr(kind, "needs_level", OLD):
             wrong[kind.__name__] = level
     assert wrong == {}
 
@@ -119,7 +127,7 @@ def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_d
     hidden = [
         path
         for path, (_, _, level, _) in described.items()
-        if level > 1 and not path.startswith("state.")
+        if level and not path.startswith("state.")
         for outer, (kind, *_) in described.items()
         if path.startswith(f"{outer}.")
         if described[".".join(path.split(".")[:2])][2] < level  # else the command's field is marked
@@ -128,7 +136,7 @@ def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_d
     assert hidden == []
 
 
-@pytest.mark.parametrize("level", range(1, LEVEL + 1))
+@pytest.mark.parametrize("level", [OLD, NEW])
 @pytest.mark.parametrize("overlap", ["skip", "allow", "queue_one", "replace"])
 def test_every_decision_about_a_plain_job_is_accepted_at_every_level(level, overlap):
     cluster = Cluster()
@@ -142,17 +150,17 @@ def test_every_decision_about_a_plain_job_is_accepted_at_every_level(level, over
         assert cluster.state.jobs[job.id].next_due > cluster.now
 
 
-def cluster_of(*versions):
-    """A cluster that has just been given nodes of these releases."""
-    cluster = Cluster(*(f"n{number}" for number, _ in enumerate(versions, 1)))
-    cluster.state.level = 1
-    for number, version in enumerate(versions, 1):
-        introduce(cluster, f"n{number}", version)
+def cluster_of(*levels):
+    """A cluster at the old level, whose nodes support these levels."""
+    cluster = Cluster(*(f"n{number}" for number, _ in enumerate(levels, 1)))
+    cluster.state.level = OLD
+    for number, level in enumerate(levels, 1):
+        introduce(cluster, f"n{number}", level)
     return cluster
 
 
-def introduce(cluster, name, version, **fields):
-    cluster.do(PutNode(at=NOON, node=node(name, version=version, **fields)))
+def introduce(cluster, name, level):
+    cluster.do(PutNode(at=NOON, node=node(name, version=FIRST_RELEASES[level], level=level)))
 
 
 def raise_to(cluster, level):
@@ -161,36 +169,20 @@ def raise_to(cluster, level):
 
 def test_the_level_rises_when_the_last_node_runs_a_release_that_knows_it():
     cluster = cluster_of(NEW, OLD, NEW)
-    assert next_level(cluster.state) == 1
-    assert raise_to(cluster, 2).refusal.message == "n2 do not know that level"
+    assert next_level(cluster.state) == OLD
+    assert raise_to(cluster, NEW).refusal.message == "feature level 8 is not supported by n2"
     introduce(cluster, "n2", NEW)
-    assert next_level(cluster.state) == 2
-    assert raise_to(cluster, 2).value == 2
-    assert raise_to(cluster, 1).value == 2, "it never falls"
-
-
-def test_a_further_level_needs_nodes_that_say_that_they_know_it():
-    cluster = cluster_of(NEW, NEW)
-    raise_to(cluster, 2)
-    introduce(cluster, "n1", "0.3.0", level=3)
-    assert raise_to(cluster, 3).refusal.code == "conflict"
-    introduce(cluster, "n2", "0.3.0", level=3)
-    assert raise_to(cluster, 3).value == 3
-
-
-def test_a_node_that_skipped_a_release_is_not_named_as_one_to_upgrade():
-    cluster = cluster_of(OLD, NEW, "0.3.0.dev352+g81025c5a", "0.10.0", "")
-    assert [each.name for each in nodes_to_upgrade(cluster.state, 3)] == ["n1", "n2", "n5"]
-    with pytest.raises(NeedsUpgrade, match=r"n2 \(0\.2\.0\), n5 "):
-        check_level(cluster.state, Paint(at=NOON, what=Outer(inner=Inner(speed=2))))
+    assert next_level(cluster.state) == NEW
+    assert raise_to(cluster, NEW).value == NEW
+    assert raise_to(cluster, OLD).value == NEW, "it never falls"
 
 
 def test_a_node_that_was_let_in_and_has_not_come_holds_the_level_back_until_it_is_removed():
     cluster = cluster_of(NEW, NEW)
-    introduce(cluster, "n9", "", joining=True, up=False)
-    assert next_level(cluster.state) == 1
+    cluster.do(PutNode(at=NOON, node=node("n9", joining=True, up=False)))
+    assert next_level(cluster.state) == OLD
     cluster.do(RemoveNode(at=NOON, name="n9"))
-    assert next_level(cluster.state) == 2
+    assert next_level(cluster.state) == NEW
 
 
 def test_holding_the_level_is_committed_with_commands_that_every_release_knows():
@@ -199,18 +191,18 @@ def test_holding_the_level_is_committed_with_commands_that_every_release_knows()
     assert isinstance(hold, PutView)
     cluster.do(hold)
     assert held_by(through_snapshot(cluster.state)) == "user:ada"
-    assert next_level(cluster.state) == 1
-    assert raise_to(cluster, 2).refusal.code == "conflict"
+    assert next_level(cluster.state) == OLD
+    assert raise_to(cluster, NEW).refusal.code == "conflict"
     release = release_level(NOON, "user:ada")
     assert isinstance(release, PutView)
     cluster.do(release)
-    assert raise_to(cluster, 2).value == 2
+    assert raise_to(cluster, NEW).value == NEW
 
 
 def test_what_the_level_does_not_know_is_rejected_with_the_nodes_that_hold_it_back():
     cluster = cluster_of(NEW, OLD, OLD)
     wanted = Paint(at=NOON, what=Outer(colour="green"))
-    with pytest.raises(NeedsUpgrade, match=r"CronCord 0\.2\.0 .*n2 \(0\.1\.0\), n3 \(0\.1\.0\)"):
+    with pytest.raises(NeedsUpgrade, match=r"CronCord 0\.8\.0 .*n2 \(0\.7\.0\), n3 \(0\.7\.0\)"):
         check_level(cluster.state, wanted)
     for name in ("n2", "n3"):
         introduce(cluster, name, NEW)
@@ -219,8 +211,46 @@ def test_what_the_level_does_not_know_is_rejected_with_the_nodes_that_hold_it_ba
         check_level(cluster.state, wanted)
     assert "release-level" in caught.value.hint
     cluster.do(release_level(NOON, "user:bob"))
-    raise_to(cluster, 2)
+    raise_to(cluster, NEW)
     check_level(cluster.state, wanted)
+
+
+def enter(cluster, level):
+    """Return the outcome, and the audit entry."""
+    command = EnterLevel(at=NOON, by="node:n1", level=level)
+    outcome = cluster.do(command)
+    return outcome, audit_entry(cluster.state, 1, command, outcome)
+
+
+def test_entering_a_level_asks_no_node_and_is_audited():
+    cluster = cluster_of(NEW, OLD)
+    outcome, entry = enter(cluster, NEW)
+    assert (outcome.refusal, cluster.state.level) == (None, NEW)
+    assert (entry.by, entry.action, entry.detail) == ("node:n1", "cluster.raise-level", "level 8")
+
+
+def test_entering_a_level_ends_the_hold_and_keeps_the_views_of_users():
+    cluster = cluster_of(NEW)
+    cluster.do(hold_level(NOON, "user:ada"))
+    cluster.do(PutView(at=NOON, by="user:ada", view=SavedView(listing="jobs", name="a", query="")))
+    enter(cluster, NEW)
+    assert (cluster.state.level, held_by(cluster.state)) == (NEW, "")
+    assert [*cluster.state.views] == ["user:ada"]
+
+
+@pytest.mark.parametrize("level", [OLD, NEW])
+def test_entering_a_level_that_is_reached_changes_nothing(level):
+    cluster = cluster_of(NEW)
+    enter(cluster, NEW)
+    cluster.do(hold_level(NOON, "user:ada"))
+    before = cluster.state.digest()
+    outcome, entry = enter(cluster, level)
+    assert (outcome.is_unchanged, entry, cluster.state.digest()) == (True, None, before)
+
+
+def test_entering_a_level_is_not_proposed_to_nodes_of_the_previous_release():
+    with pytest.raises(NeedsUpgrade):
+        check_level(cluster_of(NEW, OLD).state, EnterLevel(at=NOON, level=NEW))
 
 
 def test_what_is_as_usual_is_left_out_however_it_came_so_that_digests_agree():
@@ -253,17 +283,17 @@ def test_a_journal_says_its_level_at_once_and_an_older_release_leaves_it_alone(
     journal = LmdbJournal(tmp_path)
     journal.add(b"entry", 1, 1)
     journal.close()
-    assert format_of(tmp_path) == b"croncord-journal-2", "the only one that a8960ff opens"
+    assert format_of(tmp_path) == b"croncord-journal-2"
     journal = LmdbJournal(tmp_path)
-    journal.reach_level(2)
+    journal.reach_level(NEW)
     journal.close()
-    assert format_of(tmp_path) == b"croncord-journal-2, level 2"
-    monkeypatch.setattr(journals, "LEVEL", 1)
-    with pytest.raises(StoreError, match="cluster at feature level 2, but this release"):
+    assert format_of(tmp_path) == b"croncord-journal-2, level 8"
+    monkeypatch.setattr(journals, "LEVEL", OLD)
+    with pytest.raises(StoreError, match="cluster at feature level 8, but this release"):
         LmdbJournal(tmp_path)
     monkeypatch.undo()
     journal = LmdbJournal(tmp_path)
-    assert (journal.level, journal.entries) == (2, [(b"entry", 1, 1)])
+    assert (journal.level, journal.entries) == (NEW, [(b"entry", 1, 1)])
     journal.close()
 
 

@@ -3,8 +3,7 @@
 import pytest
 
 from croncord.domain.auth.credentials import Secret, Token, User
-from croncord.domain.feature_level import needed_level
-from croncord.domain.node_model import JoinToken, RemovedNode
+from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, name_matches
 from croncord.state.auth.tokens import PutToken, RevokeToken
@@ -52,7 +51,7 @@ class Pool(Cluster):
 
     def admit(self, name="w1", token_id="t", role="worker"):  # noqa: S107
         self.requests += 1
-        gets_key = role == "worker" and self.state.level >= 4
+        gets_key = role == "worker"
         return self.apply(
             AdmitNode,
             name=name,
@@ -132,10 +131,7 @@ def test_revoked_token_admits_no_more_nodes_and_keeps_the_admitted(pool):
     assert pool.state.workers["w1"].current == key("k1")
 
 
-@pytest.mark.parametrize(("level", "left"), [(3, {"bob", "eve", "ci", "ada"}), (4, {"ada"})])
-def test_tokens_end_when_their_creator_is_no_longer_an_admin(pool, level, left):
-    pool.state.level = level
-
+def test_tokens_end_when_their_creator_is_no_longer_an_admin(pool):
     def put_user(name, role):
         pool.apply(PutUser, user=User(name=name, role=role, password="", created_at=NOON))
 
@@ -149,7 +145,7 @@ def test_tokens_end_when_their_creator_is_no_longer_an_admin(pool, level, left):
     put_user("bob", "operator")
     pool.apply(RemoveUser, name="eve")
     pool.apply(RevokeToken, token_id=api.id)
-    assert set(pool.state.join_tokens) == left
+    assert set(pool.state.join_tokens) == {"ada"}
 
 
 @pytest.mark.parametrize("name", ["w1", "n1"])
@@ -166,17 +162,6 @@ def test_existing_name_needs_a_token_for_exactly_that_name(pool, name, pattern):
 def test_token_for_a_name_does_not_replace_a_running_node(pool):
     pool.join(name="w1", uses_left=2)
     assert pool.admit().refusal.code == "conflict"
-
-
-def test_below_level_4_any_token_replaces_a_node_and_workers_choose_their_labels(pool):
-    pool.state.level = 3
-    pool.join(TEAM_A, uses_left=2)
-    assert pool.introduce(labels=TEAM_B).value.labels == TEAM_B
-    pool.assign(pool.add_job(secrets=("DB",)))
-    pool.mark_down()
-    assert pool.admit().refusal is None
-    assert not pool.state.workers
-    assert pool.state.removed["disk of w1"] == RemovedNode(name="w1", at=NOON)
 
 
 @pytest.mark.parametrize(("ephemeral_seconds", "is_admitted"), [(0, False), (60, True)])
@@ -404,8 +389,7 @@ def test_many_removed_workers_do_not_lift_the_ban_of_a_member(pool, monkeypatch)
     ],
     ids=lambda it: type(it).__name__,
 )
-def test_command_needs_level_4_and_refuses_an_unknown_name(pool, command):
+def test_command_refuses_an_unknown_name(pool, command):
     before = pool.state.digest()
-    assert needed_level(command) == 4
     assert pool.do(command).refusal is not None
     assert pool.state.digest() == before

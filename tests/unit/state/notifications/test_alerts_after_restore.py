@@ -5,7 +5,6 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import ForEach, Target
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -13,9 +12,7 @@ from croncord.features.notifications.channels.dispatch import Senders
 from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from croncord.state.groups.group import GROUPS
 from croncord.state.jobs import DeleteJob
-from croncord.state.notifications.incidents import FIRST_CLUSTER_ID
 from croncord.state.notifications.open_alerts import has_open_alert
-from croncord.state.notifications.outbox import INCIDENTS
 from tests.support.builders import node
 from tests.support.servers.service_mocks import service
 from tests.support.state.problem_cluster import ProblemCluster
@@ -141,18 +138,6 @@ async def test_restored_cluster_closes_the_incidents_of_its_predecessors(kind):
             restore(cluster, back_up(cluster), keeps_history=False)
         await senders.send(cluster.state, channel(kind, there.url), delivery("recovery"))
         assert not there.open
-
-
-def test_restore_below_the_feature_level_stores_nothing_that_an_older_release_rejects():
-    cluster = ProblemCluster()
-    job = cluster.job()
-    cluster.state.level = Rule.PROBLEM_REPORTS.level - 1
-    backup = back_up(cluster)
-    cluster.fails(job)
-    restore(cluster, backup)
-    assert len(cluster.state.failures) == 1
-    assert not FIRST_CLUSTER_ID.of(cluster.state)
-    assert not INCIDENTS.of(cluster.state)
 
 
 async def restored_with_failure(on, *, target=None, is_in_backup=True, **fields):

@@ -81,13 +81,6 @@ def test_scheduled_runs_that_are_replaced_while_they_wait_for_a_lock_send_one_al
     assert cluster.kinds() == kinds
 
 
-def test_skipped_runs_send_no_alert_below_feature_level_4():
-    cluster = AlertCluster()
-    cluster.state.level = 3
-    cluster.record(cluster.add_job("load", "@manual"), "skipped", Reason.OVERLAP)
-    assert (cluster.kinds(), len(cluster.state.watches)) == ([], 0)
-
-
 def test_overlapping_scheduled_runs_alert_once_when_the_active_run_is_an_hour_old():
     cluster = AlertCluster()
     job = cluster.add_job("sync", "*/10 * * * *")
@@ -183,12 +176,8 @@ def test_a_backfill_ends_the_alert_about_its_own_due_time():
     assert cluster.kinds() == ["failure", "recovery"]
 
 
-@pytest.mark.parametrize(
-    ("level", "kinds"), [(7, ["missed"]), (6, ["missed", "recovery"] * 3)], ids=["7", "6"]
-)
-def test_a_job_that_its_lock_limits_has_one_alert_until_it_keeps_its_schedule(level, kinds):
+def test_a_job_that_its_lock_limits_has_one_alert_until_it_keeps_its_schedule():
     cluster = AlertCluster()
-    cluster.state.level = level
     holder = cluster.add_job("backup", "@manual", locks=("db",))
     job = cluster.add_job("sync", "* * * * *", locks=("db",))
     for cycle in range(1, 4):
@@ -196,8 +185,8 @@ def test_a_job_that_its_lock_limits_has_one_alert_until_it_keeps_its_schedule(le
         cluster.run_until(at(cycle * 180 + 10))
         cluster.complete(holder)
         cluster.complete(job)
-        assert (job.id in cluster.state.failures.counts) == (level == 7)
-    assert cluster.kinds() == kinds
+        assert job.id in cluster.state.failures.counts
+    assert cluster.kinds() == ["missed"]
     cluster.run_until(at(600))
     cluster.claim_all()
     cluster.complete(job)

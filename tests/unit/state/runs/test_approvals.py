@@ -69,34 +69,28 @@ def test_it_is_skipped_after_a_day():
     assert [(row.state, row.reason) for row in cluster.rows] == [(RunState.SKIPPED, Reason.EXPIRED)]
 
 
-@pytest.mark.parametrize(("level", "state"), [(3, RunState.KILLED), (4, RunState.SKIPPED)])
-def test_it_can_be_canceled_while_it_waits(level, state):
+def test_it_can_be_canceled_while_it_waits():
     cluster, run = waiting()
-    cluster.state.level = level
     cluster.do(RequestKill(at=cluster.now, run_id=run.id))
-    assert [row.state for row in cluster.rows] == [state]
+    assert [row.state for row in cluster.rows] == [RunState.SKIPPED]
     assert echo(cluster, run).refusal.code == "conflict"
 
 
-@pytest.mark.parametrize(("level", "waits"), [(3, False), (4, True)])
-def test_a_step_after_a_manual_run_waits_from_level_4(level, waits):
+def test_a_step_after_a_manual_run_waits():
     cluster = Cluster()
-    cluster.state.level = level
     first = cluster.add_job("first", "@manual")
     cluster.add_job("second", "@manual", approver="admin", after=(Dependency(job="first"),))
     cluster.trigger(first)
     cluster.decide()
     cluster.finish(*cluster.claim_all())
-    assert [run.awaits_approval for run in cluster.open_runs()] == [waits]
+    assert [run.awaits_approval for run in cluster.open_runs()] == [True]
 
 
-@pytest.mark.parametrize(("level", "reasons"), [(3, []), (4, [Reason.PERMISSION_REVOKED])])
-def test_a_delayed_run_of_a_removed_user_is_skipped_from_level_4(level, reasons):
+def test_a_delayed_run_of_a_removed_user_is_skipped():
     cluster = Cluster()
-    cluster.state.level = level
     cluster.trigger(cluster.add_job("job", "@manual"), run_at=at(60))
     cluster.run_until(at(60))
-    assert [row.reason for row in cluster.rows] == reasons
+    assert [row.reason for row in cluster.rows] == [Reason.PERMISSION_REVOKED]
 
 
 def test_no_leader_can_give_it_to_a_node_before():

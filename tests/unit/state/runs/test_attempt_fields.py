@@ -1,6 +1,7 @@
 """A retry archives and resets the fields of an attempt, and keeps those of the run."""
 
 import msgspec
+from msgspec.structs import replace
 
 from croncord.domain.model import ExitCodes, Retries
 from croncord.domain.runs.lifecycle import RunState
@@ -47,12 +48,12 @@ def test_run_whose_retry_never_starts_has_the_usage_of_its_last_attempt():
     assert (last.attempt, last.exit_code, last.cpu_seconds, last.max_rss_bytes) == (1, 1, 0.5, 4096)
 
 
-def test_below_feature_level_5_the_usage_stays_in_the_run():
+def test_a_stored_retry_can_have_the_usage_in_the_run():
     cluster = Cluster()
-    cluster.state.level = 4
     _, retry = retried(cluster, **USAGE)
-    assert retry.attempts[0].details == NO_DETAILS
-    assert retry.cpu_seconds == as_last_attempt(retry).cpu_seconds == 0.5
+    first = replace(retry.attempts[0], details=NO_DETAILS)
+    stored = replace(retry, attempts=(first,), cpu_seconds=0.5)
+    assert as_last_attempt(stored).cpu_seconds == 0.5
 
 
 def test_earlier_attempt_keeps_its_error_and_stores_no_default_execution_context():

@@ -28,7 +28,6 @@ class Replicated(Cluster):
         super().__init__("n1", "n2", "n3", "n4")
 
     def do(self, command):
-        self.replica.level = self.state.level
         self.replica.rebuild_indexes()
         outcome = super().do(command)
         assert apply(self.replica, command) == outcome

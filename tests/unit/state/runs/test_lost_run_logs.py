@@ -6,7 +6,6 @@ import pytest
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, RunFiles
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.commands import decode_command, encode_command
 from croncord.state.runs.logs import CloseLogs, LogClosure
 from croncord.state.runs.results import ConcludeRuns, Conclusion
@@ -121,7 +120,6 @@ def test_a_lost_attempt_does_not_have_the_output_and_files_of_the_one_before():
     run = cluster.trigger(cluster.add_job(schedule="@manual", retries=retries))
     cluster.decide()
     (run,) = cluster.claim_all()
-    cluster.do(RaiseLevel(at=at(1), term=1, level=2))
     files = RunFiles(count=1, bytes=3, stored=MORE)
     cluster.finish(run, RunState.FAILED, log=MORE, files=files)
     cluster.decide()

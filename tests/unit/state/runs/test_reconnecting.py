@@ -145,11 +145,3 @@ def test_deleting_a_job_with_what_runs_reaches_its_lost_run_too():
     assert [row.id for row in outcome.rows if row.kill is not None] == [run.id]
     cluster.finish(run, RunState.KILLED)
     assert cluster.rows[-1].state is RunState.KILLED
-
-
-def test_at_level_1_a_lost_run_stays_as_it_is():
-    cluster, run = lost_run()
-    cluster.state.level = 1
-    assert cluster.do(RequestKill(at=cluster.now, run_id=run.id)).refusal is not None
-    cluster.finish(run)
-    assert cluster.state.run(run.id).reconnected is None

@@ -7,7 +7,6 @@ import tracemalloc
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo, Run, run_id
@@ -146,7 +145,6 @@ def test_retention_and_lookups_equal_the_plain_computation(seed):
 def bytes_in_memory(jobs: int) -> int:
     """Return what a restored state allocates, apart from the stored versions."""
     dice, state = random.Random(0), ClusterState()
-    state.level = LEVEL
     for number in range(jobs):
         tags = tuple(f"tag-{dice.randrange(9)}-{place}" for place in range(5))
         scripts = (dice.randbytes(1024).hex() for _ in range(VERSIONS_KEPT))
