@@ -5,8 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL, Rule
-from croncord.domain.model import Retries, Target
+from croncord.domain.model import Retries
 from croncord.state.adoptions.commands import AdoptionChange, ChangeAdoptions
 from croncord.state.adoptions.table import AdoptedEntry, Adoption
 from croncord.state.cluster.nodes import DrainNode
@@ -213,20 +212,6 @@ async def test_times_after_a_local_release_are_skipped(s):
     s.w1.reconnect()
     await s.at(49)
     assert (s.starts(), s.results(30, 40)) == ([10, 20], {"skipped paused"})
-
-
-@case(autonomous=False, target=Target(every_node=True))
-async def test_older_worker_gets_no_delegation_until_it_is_upgraded(s):
-    s.w1.level = Rule.AUTONOMOUS_JOBS.level - 1
-    s.w1.restart()
-    await s.at(17)
-    await s.save(autonomous=True)
-    await s.at(33)
-    assert s.owners == ["n1", "w2"]
-    s.w1.level = LEVEL
-    s.w1.restart()
-    await s.at(45)
-    assert [bool(it.fence) for it in s.scripts("w1").values()] == [True, True, True, False]
 
 
 @case(is_healthy=True, script="play 1 100 0", retries=Retries(count=1, delay_seconds=1))

@@ -10,8 +10,9 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
+from croncord import __version__
 from croncord.clock.cluster import ClusterClock
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import JoinToken, Node
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
@@ -95,8 +96,6 @@ class MemberNode(HostNode):
 
 
 class WorkerNode(HostNode):
-    level = LEVEL
-
     async def join(self):
         """Join with an empty disk, in place of any node of that name."""
         world = self.world
@@ -146,8 +145,8 @@ class WorkerNode(HostNode):
             http="",
             raft="",
             disk=self.disk.id,
-            version="0.2.0",
-            level=self.level,
+            version=__version__,
+            level=LEVEL,
             boot=self.machine.boot,
             joined_at=now,
             changed_at=now,
@@ -185,8 +184,6 @@ class WorkerNode(HostNode):
         link.on_duplicate = host.note_refusal
         link.has_autonomous_jobs = lambda: bool(host.store.values)
         options = host.agent_options(rng)
-        if not Rule.AUTONOMOUS_JOBS.applies_at(self.level):
-            del options["local"]
         self.agent = Agent(
             name=self.name,
             replica=link,
@@ -213,7 +210,7 @@ class WorkerNode(HostNode):
             with suppress(CronCordError):
                 await link.barrier()
                 me = link.state.nodes[self.name]
-                if (me.boot, me.level) == (self.machine.boot, self.level):
+                if me.boot == self.machine.boot:
                     return
                 await link.propose(PutNode(at=self.machine.now(), node=self._node()))
             await asyncio.sleep(0.5)
@@ -249,9 +246,6 @@ class AutonomousWorld(World):
 
     async def begin(self):
         await super().begin()
-        while self.account.state.level < LEVEL:
-            self.check_broken()
-            await asyncio.sleep(0.1)
         for name in self.worker_names:
             await self.hosts[name].join()
 

@@ -2,18 +2,24 @@
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.jobs import eligibility
 from croncord.domain.runs import business_date, exit_codes
-from croncord.domain.runs.group_verdict import Tally
-from croncord.domain.runs.wait import AwaitedDay
+from croncord.domain.runs.group_verdict import Tally, member_result
+from croncord.domain.runs.wait import AwaitedDay, Wait
 from croncord.features.calendars.moves import CalendarChange
 from croncord.node.files.watcher import FileWatcher
+from croncord.scheduler import awaited_dates, holds, placement, ticks, waits
 from croncord.scheduler.awaited_dates import AwaitedDates
 from croncord.service.jobs.wait_warnings import DateWarnings
+from croncord.service.runs.group_history import GroupHistory
+from croncord.state.cluster import settings
 from croncord.state.groups import kills, results, turns
 from croncord.state.groups.group import Group
-from croncord.state.runs import after_end, retries
-from croncord.state.waiting import file_conditions, job_conditions
+from croncord.state.runs import after_end, endings, retries
+from croncord.state.runs import results as run_results
+from croncord.state.state import ClusterState
+from croncord.state.waiting import completeness, date_results, file_conditions, job_conditions
+from croncord.state.workflows import dependents, joins
 from tests.simulation.batch.history import START
 
 
@@ -22,14 +28,88 @@ def _change_result(patch, owner, name: str, change) -> None:
     patch(owner, name, lambda *arguments: change(original(*arguments)))
 
 
-def without(rule: Rule):
-    """Return a bug that restores the behavior of the releases before a rule."""
+def pause_discards_runs(patch) -> None:
+    for module in (endings, settings):
+        patch(module, "follow_pauses", lambda _state, runs, _at: runs)
 
-    def plant(patch) -> None:
-        patch(rule, "level", LEVEL + 1)
 
-    plant.__name__ = f"without_{rule.name.lower()}"
-    return plant
+def blackout_holds_nothing(patch) -> None:
+    patch(holds.Holds, "_closed_by", lambda *_: "")
+    patch(ticks._JobTicks, "_starts_in_blackout", lambda *_: False)
+
+
+def files_are_not_checked_at_launch(patch) -> None:
+    patch(Wait, "needs_launch_check", False)
+
+
+def jobs_are_not_checked_at_launch(patch) -> None:
+    patch(Wait, "is_rechecked", False)
+
+
+def upstream_jobs_do_not_count(patch) -> None:
+    for module in (completeness, job_conditions, awaited_dates):
+        patch(module, "steps_up_to", lambda _state, job: [completeness.Step(job)])
+
+
+def waits_never_warn(patch) -> None:
+    patch(run_results, "with_wait_warning", lambda run: run)
+    patch(date_results, "_gaps", lambda *_: ())
+
+
+def empty_list_ends_all_branches(patch) -> None:
+    for module in (dependents, joins):
+        patch(module, "with_work", lambda inherited, **_: inherited)
+
+
+def idle_retry_is_a_plain_success(patch) -> None:
+    patch(run_results, "_follows_failure", lambda *_: False)
+
+
+def changed_nodes_are_forgotten(patch) -> None:
+    patch(holds, "changed_nodes", lambda *_: [])
+
+
+def idle_canary_passes(patch) -> None:
+    with_evidence = results._with_evidence
+
+    def counting_idle_runs(group, run):
+        group = with_evidence(group, run)
+        if member_result(run) == "nothing" and run.turn and run.turn.is_canary:
+            return replace(group, passed_canaries=group.passed_canaries + 1)
+        return group
+
+    patch(results, "_with_evidence", counting_idle_runs)
+
+
+def absent_node_is_no_failure(patch) -> None:
+    patch(run_results, "with_node_expected", lambda _state, run: run)
+
+
+def unable_node_gets_no_run(patch) -> None:
+    for module in (eligibility, placement):
+        patch(module, "is_expected", lambda job, node: eligibility.may_run(job, node, {}))
+
+
+def repaired_group_starts_no_steps(patch) -> None:
+    to_resume = GroupHistory.to_resume
+
+    def without_steps(self, *arguments):
+        first, repetition = to_resume(self, *arguments)
+        return replace(first, fire_dependents=False), repetition
+
+    patch(GroupHistory, "to_resume", without_steps)
+
+
+def file_does_not_give_the_date(patch) -> None:
+    patch(waits, "_takes_date_of_file", lambda *_: False)
+
+
+def zone_of_the_schedule_is_ignored(patch) -> None:
+    patch(business_date, "date_zone", lambda spec: spec.timezone)
+
+
+def backfill_has_no_order(patch) -> None:
+    patch(ClusterState, "earlier_waiting_run", lambda *_: "")
 
 
 def batch_is_unlimited(patch) -> None:

@@ -11,7 +11,6 @@ import random
 import sys
 from datetime import date, timedelta
 
-from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.groups.fan_out_data import FAN_OUT_DATA
 from croncord.state.groups.group import GROUPS
@@ -77,7 +76,6 @@ async def _simulate(seed: int) -> tuple[BatchHistory, BatchWorld]:
     history = BatchHistory({job.name: job for job in theme.jobs(rng)}, files=world.files)
     users = ThemeUsers(world, history, rng, theme)
     await world.begin()
-    await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
     await users.create_channel()
     await (_month_end if theme is MONTH_END else _busy_minutes)(world, users, history, rng)
     await users.read_run_history()

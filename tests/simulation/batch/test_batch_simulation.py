@@ -4,9 +4,7 @@ from collections import Counter
 
 import pytest
 
-from croncord.domain.feature_level import Rule
 from tests.simulation.batch import bugs
-from tests.simulation.batch.bugs import without
 from tests.simulation.batch.scenario import has_many_faults, run_seed, theme_of
 from tests.simulation.batch.themes import MIXED, MONTH_END, ROLLOUTS, WAITS, WORKFLOWS, Theme
 from tests.simulation.workflow.scenario import describe
@@ -168,34 +166,42 @@ def seeds_of(theme):
     ("plant", "theme", "rule"),
     [
         # A pause holds work.
-        (without(Rule.PAUSES_HOLD), ROLLOUTS, "a pause discards no run"),
+        (bugs.pause_discards_runs, ROLLOUTS, "a pause discards no run"),
         # Conditions hold at launch.
-        (without(Rule.CALENDARS_HOLD), ROLLOUTS, "no start during a blackout"),
-        (without(Rule.FILES_AT_LAUNCH), WAITS, "files hold at launch"),
-        (without(Rule.JOBS_AT_LAUNCH), WAITS, "awaited jobs hold at launch"),
+        (bugs.blackout_holds_nothing, ROLLOUTS, "no start during a blackout"),
+        (bugs.files_are_not_checked_at_launch, WAITS, "files hold at launch"),
+        (bugs.jobs_are_not_checked_at_launch, WAITS, "awaited jobs hold at launch"),
         slow(bugs.growing_file_is_ready, WAITS, "no start before the file is steady"),
         slow(bugs.used_files_are_forgotten, WAITS, "a new file starts one run"),
         # A date is complete only when nothing upstream is active, due or failed.
-        (without(Rule.COMPLETE_DATES), WAITS, "a date is complete when all upstream is"),
+        (bugs.upstream_jobs_do_not_count, WAITS, "a date is complete when all upstream is"),
         (bugs.later_scheduled_times_are_not_awaited, WAITS, "no start before the awaited job"),
-        slow(without(Rule.WAIT_WARNINGS), WAITS, "a date with a failed time warns"),
-        slow(without(Rule.WAIT_WARNINGS), WAITS, "an expired wait warns"),
+        slow(bugs.waits_never_warn, WAITS, "a date with a failed time warns"),
+        slow(bugs.waits_never_warn, WAITS, "an expired wait warns"),
         slow(bugs.late_waits_are_saved_silently, WAITS, "saving warns about a hopeless wait"),
         slow(bugs.job_condition_is_never_met, WAITS, "a wait ends once all is met"),
         # An empty list ends only its own branch.
-        (without(Rule.EMPTY_BRANCHES), WORKFLOWS, "an empty list ends only its branch"),
-        (without(Rule.NOTHING_REPAIRS_NOTHING), WORKFLOWS, "a retry that finds nothing warns"),
+        (bugs.empty_list_ends_all_branches, WORKFLOWS, "an empty list ends only its branch"),
+        (bugs.idle_retry_is_a_plain_success, WORKFLOWS, "a retry that finds nothing warns"),
         # Absence is not success.
-        (without(Rule.ROLLOUT_EVIDENCE), ROLLOUTS, "a rollout holds while a changed node is down"),
-        (without(Rule.ROLLOUT_EVIDENCE), ROLLOUTS, "canaries do work first"),
-        (without(Rule.ROLLOUT_EVIDENCE), ROLLOUTS, "a succeeded job status is true"),
-        (without(Rule.UNABLE_NODES_MISS), ROLLOUTS, "one run for each item or node"),
+        (
+            bugs.changed_nodes_are_forgotten,
+            ROLLOUTS,
+            "a rollout holds while a changed node is down",
+        ),
+        (bugs.idle_canary_passes, ROLLOUTS, "canaries do work first"),
+        (bugs.absent_node_is_no_failure, ROLLOUTS, "a succeeded job status is true"),
+        (bugs.unable_node_gets_no_run, ROLLOUTS, "one run for each item or node"),
         # A result is outdated when its inputs change.
-        (without(Rule.OUTDATED_STEPS), WORKFLOWS, "a step runs again when its inputs change"),
+        (
+            bugs.repaired_group_starts_no_steps,
+            WORKFLOWS,
+            "a step runs again when its inputs change",
+        ),
         # The business date comes from the work.
-        (without(Rule.DATE_OF_FILE), WAITS, "the date is that of the file"),
-        (without(Rule.SCHEDULE_ZONE_DATES), WAITS, "the date is that of the schedule's zone"),
-        (without(Rule.ORDERED_BACKFILLS), WAITS, "a backfill keeps the order"),
+        (bugs.file_does_not_give_the_date, WAITS, "the date is that of the file"),
+        (bugs.zone_of_the_schedule_is_ignored, WAITS, "the date is that of the schedule's zone"),
+        (bugs.backfill_has_no_order, WAITS, "a backfill keeps the order"),
         slow(bugs.every_date_is_the_first, WAITS, "no start before the awaited job"),
         slow(bugs.day_starts_at_midnight, WAITS, "the date is that of the schedule's zone"),
         # Groups

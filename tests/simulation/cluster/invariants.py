@@ -11,7 +11,6 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from croncord.domain.calendar_model import CalendarSpec
-from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, SetBack
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
@@ -257,7 +256,7 @@ class Failures(Watch):
 
     def _count(self, job: Job, row: Run) -> Found:
         possible = self._possible[job.id]
-        is_per_node = job.spec.target.every_node and self.state.has(Rule.FAILURES_PER_TRIGGER)
+        is_per_node = job.spec.target.every_node
         if row.state is RunState.SUCCEEDED:
             self._possible[job.id] = {_Streak(), *(possible if is_per_node else ())}
         elif row.state in _FAILED and row.id not in self._closed:

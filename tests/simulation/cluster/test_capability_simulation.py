@@ -5,12 +5,10 @@ import random
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL
 from croncord.node.agent.agent import Agent
 from croncord.state.cluster import nodes
 from tests.simulation.cluster.loop import simulate
 from tests.simulation.workflow.cluster import ServiceWorld
-from tests.simulation.workflow.scenario import wait_until
 from tests.support.backend.services import ADMIN
 
 pytestmark = pytest.mark.simulation
@@ -49,7 +47,6 @@ class RestartingWorld(ServiceWorld):
 async def misplaced_scripts(seed):
     rng, world = random.Random(seed), RestartingWorld(seed=seed)
     await world.begin()
-    await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
     for name, target in {"one": {}, "each": {"every_node": True}}.items():
         fields = JOB | {"name": name, "target": target}
         await world.call(lambda services, fields=fields: services.jobs.create(ADMIN, fields))

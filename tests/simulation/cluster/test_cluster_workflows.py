@@ -43,8 +43,6 @@ async def _begin(seed: int, *, fail_percent: int = 0) -> tuple[World, SimulatedU
     world = World(seed=seed)
     users = SimulatedUsers(world, random.Random(f"flow {seed}"))
     await world.begin()
-    while world.account.state.level < 2:
-        await asyncio.sleep(0.5)
     for name, before in BEFORE.items():
         spec = JobSpec(
             name=name,

@@ -10,8 +10,9 @@ import random
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from croncord import __version__
 from croncord.clock.cluster import ClockReading, ClusterClock
-from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node
 from croncord.domain.retention import RetentionLimits
 from croncord.domain.runs.lifecycle import RunState
@@ -186,7 +187,7 @@ class SimulatedNode:
         self.labels = labels
         self.max_runs = max_runs
         self.capabilities: tuple[str, ...] = ()
-        """May change while the daemon is down, at the newest feature level."""
+        """May change while the daemon is down."""
         self.machine = Machine(name, world)
         self.disk = Disk()
         self.clock = ClusterClock(SkewedClock(self.machine))
@@ -283,9 +284,7 @@ class SimulatedNode:
         self._spawn(self.life, "clock-watch", self.clock_watch.run())
         self._spawn(self.life, "agent", self.agent.run())
         self._spawn(self.life, "dispatcher", self.dispatcher.run())
-        levels = LevelKeeper(
-            name=self.name, replica=member, clock=self.clock, boot=self.machine.boot
-        )
+        levels = LevelKeeper(name=self.name, replica=member, clock=self.clock)
         self._spawn(self.life, "level", levels.run())
         self._spawn(self.life, "reporter", reporter.run())
         await self._introduce()
@@ -297,12 +296,9 @@ class SimulatedNode:
             try:
                 await member.barrier()
                 me = member.state.nodes.get(self.name)
-                is_same_boot = me is not None and me.boot in ("", self.machine.boot)
+                is_same_boot = me is not None and me.boot == self.machine.boot
                 if not is_same_boot or me.joining or me.capabilities != self.capabilities:
                     await member.propose(PutNode(at=self.clock.now(), node=self._node()))
-                if self.capabilities and not member.state.nodes[self.name].capabilities:
-                    await self.clock.sleep(0.5)  # until the feature level can store them
-                    continue
             except (NoLeader, OutcomeUnknown):
                 await self.clock.sleep(0.5)
             else:
@@ -319,17 +315,16 @@ class SimulatedNode:
 
     def _node(self) -> Node:
         now = self.clock.now()
-        is_first_level = self.member.state.level == 1
         return Node(
             name=self.name,
             http=f"http://{self.name}",
             raft=f"{self.name}:1",
             labels=self.labels,
             max_runs=self.max_runs,
-            capabilities=self.capabilities if self.member.state.has(Rule.NODE_CAPABILITIES) else (),
-            version="0.2.0",
-            level=1 if is_first_level else LEVEL,
-            boot="" if is_first_level else self.machine.boot,
+            capabilities=self.capabilities,
+            version=__version__,
+            level=LEVEL,
+            boot=self.machine.boot,
             joined_at=now,
             changed_at=now,
         )

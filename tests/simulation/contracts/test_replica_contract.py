@@ -5,11 +5,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.errors import LeaderChanged, NoLeader, OutcomeUnknown
-from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.cluster.feature_level import EnterLevel, NeedsUpgrade
 from croncord.state.cluster.settings import InitCluster, PauseCluster
-from croncord.state.delegations.owners import ReclaimJob
 from croncord.state.jobs import PauseJob
 from croncord.state.port import Replica, nothing_to_wait_for
 from tests.simulation.cluster.loop import Life
@@ -135,9 +134,9 @@ async def test_request_is_applied_once_also_after_a_restart(rig):
 @contract(Real, Simulated)
 async def test_command_above_the_feature_level_is_not_sent(rig):
     replica = await rig.found("n1")
-    assert replica.state.level < LEVEL
+    replica.state.level = OLDEST_LEVEL
     with pytest.raises(NeedsUpgrade):
-        await propose(replica, ReclaimJob(at=AT, job_id="job", nodes=("w1",)))
+        await propose(replica, EnterLevel(at=AT, level=LEVEL))
 
 
 @pytest.mark.full

@@ -12,7 +12,6 @@ import random
 import sys
 from collections.abc import Iterable
 
-from croncord.domain.feature_level import LEVEL
 from croncord.protocol.ports import LaunchRequest
 from croncord.scheduler.planner_input import PlannerTimeouts
 from tests.simulation.batch.cluster import BatchScript, BatchWorld
@@ -69,7 +68,6 @@ class Scenario:
 
     async def begin(self) -> None:
         await self.world.begin()
-        await wait_until(self.world, lambda: self.world.account.state.level == LEVEL, 60)
         await self.users.create_channel()
         await self.users.save_holidays(frozenset())
         await self.users.create_jobs(_DAYS * DAY_SECONDS)

@@ -7,8 +7,7 @@ from typing import NamedTuple
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 NEWEST_LEVEL = 8
-PROMISED_LEVEL = 7
-"""The promises hold without exceptions from this feature level on."""
+PREVIOUS_LEVEL = 7
 MARGIN = 5
 """A change this close to a scheduled time may or may not apply to it."""
 RESPONSE_SECONDS = 20
@@ -97,12 +96,6 @@ class Setup:
     channels_by_tag: dict[str, tuple[str, ...]] = field(default_factory=dict)
     receivers: dict[str, str] = field(default_factory=dict)
     """By channel, the host to which it sends."""
-    level: int = 0
-    """The cluster's feature level."""
-
-    @property
-    def is_upgraded(self):
-        return self.level >= PROMISED_LEVEL
 
 
 class Start(NamedTuple):
@@ -215,7 +208,6 @@ class History:
         """By host, all that has arrived over TCP."""
         self.revoked: dict[str, float] = {}
         """By account, when its token was revoked."""
-        self.listed_at_upgrade: set[str] = set()
         self.acknowledgments: list[Acknowledgment] = []
         self.resumptions: list[tuple[str, float]] = []
         """Each request that may have resumed a job."""

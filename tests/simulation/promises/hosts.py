@@ -67,9 +67,7 @@ class Crontabs:
 
     async def answer(self, data, is_change):
         node, request = self._node, msgspec.msgpack.decode(data, type=Scan | Move)
-        machine = discovery.Machine(
-            node.name, "adopt", node.root, node.machine.now, level=request.level
-        )
+        machine = discovery.Machine(node.name, "adopt", node.root, node.machine.now)
         if is_change:
             self._last = None, b""
             return msgspec.msgpack.encode(move(machine, request))
@@ -164,7 +162,7 @@ class MemberHost(HostWithFiles):
 
     peers_type = Peers
 
-    def node(self, *, level):
+    def node(self):
         """Return its record for a cluster that has yet to start."""
         now = self.world.instant()
         return Node(
@@ -173,7 +171,7 @@ class MemberHost(HostWithFiles):
             raft=f"{self.name}:1",
             disk=self.disk.id,
             version=__version__,
-            level=level,
+            level=LEVEL,
             joined_at=now,
             changed_at=now,
         )

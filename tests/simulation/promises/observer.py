@@ -13,7 +13,6 @@ from croncord.state.notifications.outbox import MUTES
 from croncord.state.quiet.table import CLUSTER, pause_details
 from tests.simulation.promises import jobs
 from tests.simulation.promises.facts import (
-    MINUTE,
     Command,
     Job,
     Look,
@@ -66,8 +65,6 @@ class Observer:
         history.scripts = [_start_of(world, it) for it in world.witnesses]
         for node in look.in_contact if look else ():
             history.contacts[node].append(world.time)
-        if look and not history.setup_at(world.time - 2 * MINUTE).is_upgraded:
-            history.listed_at_upgrade = {it.key for it in look.problems}
         listed = look and sorted(it.key + "*" * it.is_acknowledged for it in look.problems)
         if listed != self._listed:
             world.log(f"listed: {listed}")
@@ -127,7 +124,6 @@ def _setup_of(world):
         default_channels=rule.channels,
         channels_by_tag={it.tag: it.channels for it in rule.routes},
         receivers={it.name: it.shown.split("/")[2] for it in state.channels.values()},
-        level=state.level,
     )
 
 

@@ -1,27 +1,30 @@
-"""Eight faults of release 0.6.0, each brought back alone. Random seeds must find them."""
+"""Eight fixed faults, each brought back alone. Random seeds must find them."""
 
 from croncord.daemon.data_dir import DataDir
-from croncord.domain.feature_level import LEVEL, Rule
-from croncord.features.notifications.problems import findings, timing
+from croncord.domain.notifications import lateness
+from croncord.features.notifications.problems import findings, missing_events, timing
 from croncord.features.notifications.problems.findings import NODES
 from croncord.node.worker.connection import Attachment
 from croncord.state import restoring
 from croncord.state.cluster.awaited import BY_RESTORE
 from croncord.state.delegations import owners, reports
-
-
-def _switch_off(patch, rule: Rule) -> None:
-    patch(rule, "level", LEVEL + 1)
+from croncord.state.failures import acknowledgments, giving_up
+from croncord.state.notifications import alerts, job_changes
 
 
 def a_missed_alert_is_never_sent(patch) -> None:
     """A pager or webhook that has missed the start of a problem does not get it later."""
-    _switch_off(patch, Rule.DERIVED_ALERTS)
+
+    async def no_alerts(*_) -> list:
+        return []
+
+    patch(missing_events, "missing_alerts", no_alerts)
 
 
 def an_acknowledgment_gives_work_up(patch) -> None:
     """An acknowledged failure leaves the list after a day, or with a success of other work."""
-    _switch_off(patch, Rule.ACKNOWLEDGED_WORK_STAYS)
+    for module in (acknowledgments, giving_up):
+        patch(module, "is_routine", lambda *_: False)
 
 
 def a_down_node_hides_runs_of_other_nodes(patch) -> None:
@@ -41,12 +44,23 @@ def a_down_node_hides_runs_of_other_nodes(patch) -> None:
 
 def any_success_resets_after_failures(patch) -> None:
     """Work that always fails sends no alert if other work of its job succeeds in between."""
-    _switch_off(patch, Rule.FAILURES_OF_SAME_WORK)
+
+    def count_of_job(_state, job, _failed) -> int:
+        return job.failures
+
+    patch(alerts, "_count_of_work", count_of_job)
 
 
 def a_pause_or_undo_erases_lateness(patch) -> None:
     """A pause, or a deletion that is undone, ends lateness and restarts its timer."""
-    _switch_off(patch, Rule.LATENESS_LASTS)
+    follow = job_changes.timer_after_job_change
+
+    def restart_after_pause(job, old, alert_state, at):
+        was_stopped = lateness.timer_of(alert_state).paused_at is not None
+        after = follow(job, old, alert_state, at)
+        return lateness.with_restart(after, at) if was_stopped and not job.spec.paused else after
+
+    patch(job_changes, "timer_after_job_change", restart_after_pause)
 
 
 def a_restore_hides_an_autonomous_failure(patch) -> None:
@@ -66,13 +80,20 @@ def a_restore_hides_an_autonomous_failure(patch) -> None:
 
 def joining_again_repeats_a_time(patch) -> None:
     """A removed host that joins again forgets what it has started, and starts it again."""
+    is_node_gone = owners._is_node_gone
+
+    def is_gone_with_its_disk(state, owner) -> bool:
+        node = state.nodes.get(owner.node)
+        has_new_disk = bool(node and not node.joining and node.disk != owner.disk)
+        return has_new_disk or is_node_gone(state, owner)
 
     def move_all_runs(self, replaced) -> None:
         self.delete_delegations()
         if (runs := self._data_dir / "runs").exists():
             runs.rename(replaced / "runs")
 
-    _switch_off(patch, Rule.RETURNING_HOSTS)
+    patch(owners, "keep_for_return", lambda *_: None)
+    patch(owners, "_is_node_gone", is_gone_with_its_disk)
     patch(DataDir, "keep_autonomous_runs", move_all_runs)
 
 

@@ -5,7 +5,15 @@ from typing import NamedTuple
 
 from tests.simulation.promises import actions, jobs
 from tests.simulation.promises.actions import Draw, Step, step
-from tests.simulation.promises.facts import DAY, HOUR, MINUTE, NEWEST_LEVEL, times_of, when
+from tests.simulation.promises.facts import (
+    DAY,
+    HOUR,
+    MINUTE,
+    NEWEST_LEVEL,
+    PREVIOUS_LEVEL,
+    times_of,
+    when,
+)
 
 _SETUP_SECONDS = 3.0
 
@@ -37,10 +45,13 @@ def story_of(seed):
         names = [*dict.fromkeys(("a-load", "a-report", *names))]
     members = rng.choice([("n1",), ("n1",), ("n1", "n2", "n3")])
     draw = Draw(rng, names, rng.sample(jobs.CHANNELS, rng.randint(2, 4)), members)
-    level, days = rng.choice([5, 6, *[NEWEST_LEVEL] * 6]), rng.choice([3, 3, 7, 7, 15])
+    level, days = (
+        rng.choice([*[PREVIOUS_LEVEL] * 2, *[NEWEST_LEVEL] * 6]),
+        rng.choice([3, 3, 7, 7, 15]),
+    )
     steps = [it._replace(at=_SETUP_SECONDS) for it in _setup(draw)]
     if level < NEWEST_LEVEL:
-        steps += _upgrade(draw, level, rng.uniform(0, days / 2) * DAY)
+        steps.append(step("POST /cluster/release-level", after=rng.uniform(0, days / 2) * DAY))
     steps += _events(draw, days)
     steps = (it for it in steps if it.at < (days + 2) * DAY)
     return Story(seed, members, level, tuple(sorted(steps, key=lambda it: it.at)))
@@ -54,14 +65,6 @@ def _setup(draw):
     yield actions.save_secret()
     for name in draw.names:
         yield from actions.create_job(draw, name)
-
-
-def _upgrade(draw, level, at):
-    """The jobs that need feature level 6 are created after it."""
-    yield step("POST /cluster/release-level", after=at)
-    for name in draw.names if level < 6 else ():
-        if name in ("a-backup", "b-rotate", "b-patch", "a-nas"):
-            yield from (it._replace(at=at + 5) for it in actions.create_job(draw, name))
 
 
 def _events(draw, days):

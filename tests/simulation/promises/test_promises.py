@@ -77,7 +77,7 @@ def first_failure(promises):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("revert", REVERTED, ids=lambda it: it.__name__)
-def test_a_fault_of_an_earlier_release_is_found(revert, monkeypatch):
+def test_a_reverted_fix_is_found(revert, monkeypatch):
     revert(monkeypatch.setattr)
     first_failure((ONCE, LISTED, NOTIFIED))
 

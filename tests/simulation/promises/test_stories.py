@@ -18,14 +18,14 @@ def autonomous_job(name, **fields):
     return step("POST /jobs", after=3, body=body | fields)
 
 
-def trace_of(seed, *steps, level=NEWEST_LEVEL):
+def trace_of(seed, *steps):
     """Check the promises for a cluster with the worker w1 and a pager."""
     setup = (
         step("join", after=3, host="w1"),
         save_channel("pager-1", "pager-1")._replace(at=3),
         step("PUT /notifications/settings", after=3, body={"channels": ["pager-1"]}),
     )
-    story = Story(seed, ("n1",), level, (*setup, *steps))
+    story = Story(seed, ("n1",), NEWEST_LEVEL, (*setup, *steps))
     result = play(story)
     assert result.violation is None, explain(story, result)
     return "\n".join(result.trace)
@@ -88,7 +88,7 @@ def test_a_pause_holds_the_time_that_a_host_has_missed_while_it_joined_again():
     assert "b-patch 03 03:00 w1 succeeded" in trace.partition("/cluster/resume")[2]
 
 
-def test_the_upgrade_ends_the_alert_of_a_job_that_was_deleted_at_level_5():
+def test_deleting_a_job_ends_its_alert():
     job = {"name": "a-tidy", "script": "work of a-tidy\n", "tags": ["a"], "schedule": [NIGHTLY]}
     trace = trace_of(
         3255315109,
@@ -97,8 +97,6 @@ def test_the_upgrade_ends_the_alert_of_a_job_that_was_deleted_at_level_5():
         step("POST /jobs", after=3, body=job),
         step("set_exit_code", after=HOUR, code=1, job="a-tidy", case=""),
         step("POST /jobs:delete", after=NIGHT + HOUR, body={"jobs": ["a-tidy"]}),
-        step("POST /cluster/release-level", after=DAY),
-        level=5,
     )
     assert "hook-1: job/a-tidy has ended" in trace
     assert "pager-1: job/a-tidy has ended" in trace

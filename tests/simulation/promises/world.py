@@ -19,7 +19,7 @@ from croncord.raft.applier import Applier
 from croncord.raft.invitation import JoinCall
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.state.apply import apply
-from croncord.state.cluster.feature_level import RaiseLevel, hold_level
+from croncord.state.cluster.feature_level import hold_level
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
 from croncord.state.image import decode_image, encode_image
@@ -161,12 +161,9 @@ class MixedWorld(World):
 
     def create(self, level):
         """Start the members. A feature level below the newest is held."""
-        state, at = ClusterState(), self.instant()
+        state, at = ClusterState(level=level), self.instant()
         commands = [InitCluster(at=at, cluster_id="first", session_key=b"k" * 32)]
-        for known, next_level in ((1, 2), (LEVEL, level)):
-            nodes = (it.node(level=known) for it in self.nodes.values())
-            commands += [PutNode(at=at, node=it) for it in nodes]
-            commands.append(RaiseLevel(at=at, term=0, level=next_level))
+        commands += [PutNode(at=at, node=it.node()) for it in self.nodes.values()]
         if level < LEVEL:
             commands.append(hold_level(at, "user:ada"))
         for command in commands:
@@ -212,7 +209,7 @@ class MixedWorld(World):
             node.replace_data()
             node.reconnect()
             node.disk = Disk(id=f"{node.disk.id}'", term=term, base_term=term)
-        members = (it.node(level=LEVEL) for it in self.nodes.values())
+        members = (it.node() for it in self.nodes.values())
         parameters = RestoreParameters(
             at=self.instant(),
             backup_at=backup_at,

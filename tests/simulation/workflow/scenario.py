@@ -14,7 +14,6 @@ import sys
 from collections import Counter
 from collections.abc import Callable
 
-from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
 from tests.simulation.cluster.descriptions import EPOCH
 from tests.simulation.cluster.faults import Faults
@@ -62,7 +61,6 @@ async def _simulate(seed: int) -> tuple[History, int]:
     history = History(random_jobs(rng, world.node_names))
     users = Users(world, history, rng)
     await world.begin()
-    await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
     await users.create_channel()
     # All jobs are created between two scheduled times, so every workflow run has all its steps.
     await asyncio.sleep(PERIOD_SECONDS - (world.time + EPOCH.second) % PERIOD_SECONDS + 0.5)

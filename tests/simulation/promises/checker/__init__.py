@@ -22,9 +22,8 @@ class Checker:
 
     def after_look(self, now, look):
         history = self._history
-        # Exception: nothing is listed or sent without a quorum, and an older feature level
-        # has the rules of its release. The time counts from the end of both.
-        if look is None or not history.setup.is_upgraded:
+        # Exception: nothing is listed or sent without a quorum. The time counts from its return.
+        if look is None:
             self._deadlines = {}
             return []
         owed = list(listed.owed_work(history, look, now))

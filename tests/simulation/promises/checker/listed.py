@@ -121,8 +121,7 @@ def _is_of_backfill(history, record):
 
 
 def _will_be_repeated(setup, job, setback):
-    # Exception: at an older feature level, every acknowledgment gives its work up.
-    if not setup.is_upgraded or job.paused_until == math.inf:
+    if job.paused_until == math.inf:
         return False
     # Exception: no schedule runs the job on a node that has not returned after a restore.
     if setback.node in setup.awaited:
@@ -188,7 +187,7 @@ class Lateness:
         since = max([0, *pings, *(it.at for it in history.restores)])
         for (begin, setup), (end, _) in pairwise([*history.setups, (now, None)]):
             then = setup.jobs.get(job_id)
-            if not setup.is_upgraded or (then and then.expected_within != job.expected_within):
+            if then and then.expected_within != job.expected_within:
                 silent = 0
             elif then and not then.paused_until:
                 silent += max(0, end - max(begin, since))

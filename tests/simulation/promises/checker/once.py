@@ -86,9 +86,6 @@ def was_abandoned(history, start):
     if not all(_is_delegated_in_backup(history, start, it) for it in restores):
         return True
     removals = [at for node, at in history.removals if node == start.node and left <= at <= back]
-    # At an older feature level, a removal takes the job away for good.
-    if not all(history.setup_at(it).is_upgraded for it in removals):
-        return True
     jobs = (it.jobs.get(start.job_id) for it in history.setups_in(left, back))
     has_moved = len({it and it.placement for it in jobs}) > 1
     return has_moved and bool(removals or restores)
