@@ -19,8 +19,10 @@ from page_clients import AS_BROWSER
 from tests import ROOT
 from tests.support.releases import releases
 
-BASELINE_NAME = "0.4.0"
-BASELINE = next(it for it in releases() if it.version.startswith(BASELINE_NAME))
+BASELINE = releases()[-1]
+BASELINE_NAME = BASELINE.version.removesuffix(".dev0")
+NO_WORSE = 1.25
+"""The aim for a ratio to the baseline, which allows for the spread of a few rounds."""
 REST_SHARE = 0.1
 """Processes are at rest when they use less than this share of a core."""
 STARVED_SHARE = 0.8

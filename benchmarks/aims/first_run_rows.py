@@ -1,4 +1,4 @@
-"""The first run on a worker that needs the Python zygote, which release 0.6.0 starts with the node."""
+"""The first run on a worker that needs the Python zygote."""
 
 import time
 from collections.abc import Iterator
@@ -7,18 +7,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from comparing import Row, Setup, compile_sources, in_turns, wait_for_rest, wait_for_runs
+from comparing import (
+    BASELINE,
+    BASELINE_NAME,
+    NO_WORSE,
+    Row,
+    Setup,
+    compile_sources,
+    in_turns,
+    wait_for_rest,
+    wait_for_runs,
+)
 from harness import WITNESS, GrowingFleet, starts, wait_for
 from process_rows import member_and_worker
 
 from tests import ROOT
-from tests.support.releases import releases
 
-CONTROL_NAME = "0.6.0"
-CONTROL = next(it for it in releases() if it.version.startswith(CONTROL_NAME))
 ROUNDS = 5
-AIM = 1.25
-"""No worse, within the spread of five rounds."""
 SCHEDULED_AFTER_SECONDS = 3
 WITH_SECRET = {"secrets": ["KEY"]}
 CASES: dict[str, tuple[dict[str, Any], bool]] = {
@@ -30,16 +35,16 @@ CASES: dict[str, tuple[dict[str, Any], bool]] = {
 
 def first_runs(_setup: Setup) -> Iterator[Row]:
     """Restart a worker of each version before each run. Delays are by the script's own clock."""
-    compile_sources(ROOT, CONTROL.source)
-    with member_and_worker(None) as ours, member_and_worker(CONTROL) as theirs:
+    compile_sources(ROOT, BASELINE.source)
+    with member_and_worker(None) as ours, member_and_worker(BASELINE) as theirs:
         sides = {"ours": ours, "theirs": theirs}
         for nodes in sides.values():
             nodes.nodes[0].change("PUT", "/api/v1/secrets/KEY", {"value": "not-a-real-key"})
         for what, (fields, is_scheduled) in CASES.items():
             delay = partial(_delay_ms, fields=fields, is_scheduled=is_scheduled)
             ms = in_turns({name: partial(delay, it) for name, it in sides.items()}, ROUNDS)
-            title = f"Delay of a worker's first {what}, to {CONTROL_NAME} (wall time)"
-            yield Row(title, ms["ours"], ms["theirs"], "ms", AIM)
+            title = f"Delay of a worker's first {what}, to {BASELINE_NAME} (wall time)"
+            yield Row(title, ms["ours"], ms["theirs"], "ms", NO_WORSE)
 
 
 def _delay_ms(nodes: GrowingFleet, *, fields: dict[str, Any], is_scheduled: bool) -> float:

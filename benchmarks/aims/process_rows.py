@@ -15,6 +15,7 @@ from pathlib import Path
 from comparing import (
     BASELINE,
     BASELINE_NAME,
+    NO_WORSE,
     Row,
     Setup,
     baseline_source,
@@ -111,9 +112,11 @@ def _beside_baseline() -> Iterator[Row]:
             node.process.pid for pair in zip(ours.nodes, theirs.nodes, strict=True) for node in pair
         ]
         shares = core_percent(pids, IDLE_SECONDS)
-        yield Row(f"Idle CPU of a member, to {BASELINE_NAME}", shares[0], shares[1], "% core", 0.5)
+        yield Row(
+            f"Idle CPU of a member, to {BASELINE_NAME}", shares[0], shares[1], "% core", NO_WORSE
+        )
         yield Row(f"Idle CPU of a worker, to {BASELINE_NAME}", shares[2], shares[3], "% core")
-        yield from _memory(ours, theirs, "without jobs", 1)
+        yield from _memory(ours, theirs, "without jobs", NO_WORSE)
         yield _all_memory("an idle member", ours.nodes[0])
         yield _all_memory("an idle worker", ours.nodes[1], WORKER_MIB)
         for nodes in (ours, theirs):

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 from comparing import (
     BASELINE_NAME,
+    NO_WORSE,
     WAIT_SECONDS_MAX,
     Member,
     Row,
@@ -83,7 +84,9 @@ def _mix(members: Sequence[Member], what: str) -> Row:
         f"{it['200'] / took:.0f} ({it['503']} rejected)"
         for it, took in zip(responses, seconds, strict=True)
     )
-    return Row(f"{what}, to {BASELINE_NAME}", ours, theirs, "ms", 0.2, f"reads a second: {rates}")
+    return Row(
+        f"{what}, to {BASELINE_NAME}", ours, theirs, "ms", NO_WORSE, f"reads a second: {rates}"
+    )
 
 
 def _read(member: Member, seed: str, seconds: float) -> Counter[str]:
@@ -157,7 +160,7 @@ def open_job_list(setup: Setup) -> Iterator[Row]:
         with _job_every_second(members, name):
             ours, theirs = asyncio.run(_watch(program, members, name, is_shown=is_shown))
         what = f"An open job list, the running job {'on' if is_shown else 'off'} the page"
-        yield Row(f"{what}, to {BASELINE_NAME}", ours, theirs, "kB/min", 0.05)
+        yield Row(f"{what}, to {BASELINE_NAME}", ours, theirs, "kB/min", NO_WORSE)
 
 
 async def _watch(

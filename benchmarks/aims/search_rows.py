@@ -12,6 +12,9 @@ from functools import partial
 from pathlib import Path
 
 from comparing import (
+    BASELINE,
+    BASELINE_NAME,
+    NO_WORSE,
     WAIT_SECONDS_MAX,
     Row,
     Setup,
@@ -25,10 +28,8 @@ from comparing import (
 from harness import TOKEN, Client, Fleet, FleetNode, daily_job, wait_for
 
 from tests import ROOT
-from tests.support.releases import Release, releases
+from tests.support.releases import Release
 
-CONTROL_NAME = "0.6.0"
-CONTROL = next(it for it in releases() if it.version.startswith(CONTROL_NAME))
 FEW, SOME, MANY = 60, 1000, 10_000
 KINDS = ("backup", "cleanup", "export", "import", "mail", "report", "sync", "vacuum")
 SCRIPT = "#!/bin/bash\n" + "pg_dump --format=custom customers | gzip > /backup/customers.gz\n" * 31
@@ -46,12 +47,12 @@ GROWTH_AIM = 15
 
 
 def searches(_setup: Setup) -> Iterator[Row]:
-    compile_sources(ROOT, CONTROL.source)
+    compile_sources(ROOT, BASELINE.source)
     with _member(FEW) as few, _member(SOME) as some, _member(MANY) as many:
         yield from _completion(few, many)
         yield from _growth(some, many)
-        with _member(MANY, CONTROL) as old:
-            yield from _beside_control(many, old)
+        with _member(MANY, BASELINE) as old:
+            yield from _beside_baseline(many, old)
 
 
 @contextlib.contextmanager
@@ -138,13 +139,13 @@ def _pages_ms(query: str, node: FleetNode, jobs: int) -> float:
     return used
 
 
-def _beside_control(new: FleetNode, old: FleetNode) -> Iterator[Row]:
+def _beside_baseline(new: FleetNode, old: FleetNode) -> Iterator[Row]:
     for what, measure, rounds, aim in (
-        ("job list WORD", _command_ms, 1, 0.2),
+        ("job list WORD", _command_ms, 1, NO_WORSE),
         ("The web UI's job list for a search, again", _web_ms, 5, None),
     ):
         used = in_turns({"new": partial(measure, new), "old": partial(measure, old)}, rounds)
-        label = f"{what}, with {MANY:,} jobs, to {CONTROL_NAME}"
+        label = f"{what}, with {MANY:,} jobs, to {BASELINE_NAME}"
         yield Row(label, used["new"], used["old"], "ms", aim, "CPU time of the member")
 
 

@@ -76,7 +76,6 @@ class Scenario:
     def _join(self, program: tuple[str, ...]) -> list[str]:
         """Return the names of the nodes that get a job."""
         hosts = self._hosts
-        hosts.wait_for_level()
         if self._owner == "fleet":
             hosts.join_workers()
             return [name for it in hosts.workers for name in it.names]

@@ -1,4 +1,4 @@
-"""Measures what a fleet costs its members, beside release 0.5.0.
+"""Measures what a fleet costs its members, beside the previous release.
 
     python benchmarks/fleet/compare.py [--workers 1000] [--data DIRECTORY]
     python benchmarks/fleet/compare.py --alone --only kill-leader kill-all
@@ -21,7 +21,7 @@ sys.path.extend(
     str(Path(__file__).resolve().parents[1] / it) for it in ("aims", "cluster", "scale")
 )
 
-from comparing import Row, compile_sources, number_text
+from comparing import NO_WORSE, Row, compile_sources, number_text
 from harness import machine
 from hosts import JOBS_PER_HOST, Plan, Version, progress, running
 from meters import Figures
@@ -31,7 +31,7 @@ from shifted_clock import slow_down
 from tests import ROOT
 from tests.support.releases import releases
 
-BASELINE = "0.5.0"
+BASELINE = releases()[-1].version.removesuffix(".dev0")
 PHASES = {
     "idle": Phases.idle,
     "steady": Phases.steady,  # first, because a version that fails the burst gets an empty history
@@ -64,10 +64,15 @@ LABELS = {
     "lag": ("simulated workers: longest lag", "s"),
 }
 AIMS: dict[str, Figures] = {
-    "idle": {"sent_kb": 0.15, "memory": 1},
-    "burst": {"leader_ms": 0.3, "follower_ms": 0.3, "last_start": 0.1, "memory": 1}
+    "idle": {"sent_kb": NO_WORSE, "memory": NO_WORSE},
+    "burst": {
+        "leader_ms": NO_WORSE,
+        "follower_ms": NO_WORSE,
+        "last_start": NO_WORSE,
+        "memory": NO_WORSE,
+    }
     | {"dropped": 0, "elections": 0, "unstarted": 0},
-    "steady": {"wchar_kb": 0.4, "unstarted": 0},
+    "steady": {"wchar_kb": NO_WORSE, "unstarted": 0},
     "outage": {"elections": 0},
 }
 """The highest ratios to the baseline, with 1,000 workers. An aim of 0 is a count."""
@@ -188,7 +193,7 @@ def _options() -> argparse.Namespace:
     if options.profile and not shutil.which("py-spy"):
         parser.error("--profile needs py-spy on PATH")
     if options.autonomous and options.old_workers:
-        parser.error(f"workers of {BASELINE} have no autonomous jobs")
+        parser.error("--autonomous measures only this checkout; omit --old-workers")
     wanted = {*options.only}
     if wanted & {"burst", "steady"}:
         wanted.add("idle")
@@ -207,7 +212,7 @@ def main() -> int:
     scratch = Path(tempfile.mkdtemp(prefix="croncord-fleet-"))
     progress(f"{machine()}; logs in {scratch}")
     ours = Version("checkout", options.source.resolve())
-    old = Version(BASELINE, next(it.source for it in releases() if it.version.startswith(BASELINE)))
+    old = Version(BASELINE, releases()[-1].source)
     if options.autonomous:
         ours, old = Version("autonomous", ours.source, has_autonomous_jobs=True), ours
     results = {}

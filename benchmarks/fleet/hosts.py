@@ -128,12 +128,8 @@ class Hosts(Fleet):  # type: ignore[misc]  # the tests are not typed
             each.process.communicate()
         super().close()
 
-    def wait_for_level(self) -> None:
-        wait_for(self._has_newest_level, what="the newest feature level")
-
     def populate(self) -> None:
         """Create the workers and their jobs."""
-        self.wait_for_level()
         names = [name for it in self.workers for name in it.names]
         samples = self.workers[0].call("adopted", names[0], _crontab(names[0]))
         for host, (index, sample) in itertools.product(names, enumerate(samples)):

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, TypeVar, cast
 
 import msgspec
+import outage_controls
 from msgspec.structs import replace
 from shifted_clock import ShiftedClock
 
@@ -39,6 +40,7 @@ from croncord.features.discovery.host.requests import scan
 from croncord.features.discovery.messages import Scan
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import AgentJournal, Note
+from croncord.node.autonomous.ports import LocalHost, LocalRunner
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS
@@ -56,11 +58,6 @@ from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach
 from croncord.state.cluster.nodes import PutNode
 from croncord.tls import caller
-
-if LEVEL >= 6:
-    import outage_controls
-
-    from croncord.node.autonomous.ports import LocalHost, LocalRunner
 
 CLOCK = SystemClock()
 EXECUTION = Execution(user="root", directory="/root", interpreter="/bin/sh", path="/usr/bin:/bin")
@@ -220,14 +217,12 @@ class Worker:
             ask_host=ask_host,
         )
         self._logs = RemoteLogs(self.attachment)
-        newer: dict[str, Any] = {}
-        if LEVEL >= 6:
-            newer["local"] = LocalHost(
-                NoStore(),
-                cast("LocalRunner", self),
-                instance_seconds=lambda: UPTIME_SECONDS,
-                off_periods=lambda: group.vitals.off_periods,
-            )
+        local = LocalHost(
+            NoStore(),
+            cast("LocalRunner", self),
+            instance_seconds=lambda: UPTIME_SECONDS,
+            off_periods=lambda: group.vitals.off_periods,
+        )
         agent = Agent(
             name=name,
             replica=self.attachment,
@@ -236,7 +231,7 @@ class Worker:
             journal=cast("AgentJournal", MemoryJournal()),
             offset=self.attachment.ahead_of_leader_ms,
             instance=self._disk,
-            **newer,
+            local=local,
         )
         group.tasks += map(asyncio.create_task, (self.attachment.run(self._measure), agent.run()))
 
@@ -353,13 +348,9 @@ class Workers:
             holds_cpu=True,
             groups_lack="",
             has_cluster_secret=False,
+            expiries=caller.ca_expiries(self.tls) if self.tls else (),
+            off_periods=((0, int(time.time()) - UPTIME_SECONDS),),
         )
-        if LEVEL >= 6:
-            self.vitals = replace(
-                self.vitals,
-                expiries=caller.ca_expiries(self.tls) if self.tls else (),
-                off_periods=((0, int(time.time()) - UPTIME_SECONDS),),
-            )
 
     async def add(
         self,
@@ -427,8 +418,7 @@ async def _serve(directory: Path, urls: list[str]) -> None:
 
 if __name__ == "__main__":
     ShiftedClock(Path(sys.argv[1], "clock")).install()
-    if LEVEL >= 6:
-        outage_controls.install(Path(sys.argv[1]))
+    outage_controls.install(Path(sys.argv[1]))
     logging.basicConfig(format="%(asctime)s %(levelname)s %(message)s")
     gc.set_threshold(100_000)
     asyncio.run(_serve(Path(sys.argv[1]), sys.argv[2:]))

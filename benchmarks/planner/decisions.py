@@ -24,7 +24,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec, Target
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
@@ -85,7 +84,6 @@ def state_of(jobs: int) -> ClusterState:
 def state_of_nodes(nodes: int) -> ClusterState:
     """Return a state with three members, workers, and a job that is due on all of them each minute."""
     state = state_of(0)
-    state.level = LEVEL
     for name in (f"w{number}" for number in range(nodes - len(NODES))):
         state.nodes[name] = replace(state.nodes["n1"], name=name, role="worker")
     spec = JobSpec(

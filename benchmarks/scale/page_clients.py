@@ -29,8 +29,6 @@ READER_WEIGHTS = {
 PULSE_SECONDS = 2.0
 PAGE_SECONDS = 9.0
 REST_FACTOR = 4
-OLD_DELAY_SECONDS = 0.3
-"""Releases without `/live` refresh a page this long after any event."""
 
 
 class Browser:
@@ -113,7 +111,6 @@ class _Tab:
         self._headers: dict[str, str] = {}
         self._hashes: list[str] = []
         """Of the parts of the page that the tab has."""
-        self._delay_seconds = 0.0
         self._refreshed_at = self._answered_at = time.monotonic()
 
     async def run(self) -> None:
@@ -122,11 +119,7 @@ class _Tab:
                 tasks.create_task(work)
 
     async def _listen(self) -> None:
-        stream = await self._browser.session.get("/live")
-        if stream.status == 404:
-            self._delay_seconds = OLD_DELAY_SECONDS
-            stream = await self._browser.session.get("/api/v1/events")
-        async with stream:
+        async with self._browser.session.get("/live") as stream:
             stream.raise_for_status()
             async for line in stream.content:
                 if line.startswith(b"data:"):
@@ -136,16 +129,14 @@ class _Tab:
     async def _refresh(self) -> None:
         while True:
             await self._is_wanted.wait()
-            await asyncio.sleep(self._delay_seconds)
             self._is_wanted.clear()
             self._refreshed_at = time.monotonic()
             headers = {"X-Croncord-Live": "1", "X-Croncord-Parts": "".join(self._hashes) or "-"}
             if body := await self._browser.get("/", headers | self._headers):
                 self._update(json.loads(decompressed(body))["parts"])
             self._answered_at = time.monotonic()
-            if not self._delay_seconds:
-                took = self._answered_at - self._refreshed_at
-                await asyncio.sleep(min(REST_FACTOR * took, PAGE_SECONDS - took))
+            took = self._answered_at - self._refreshed_at
+            await asyncio.sleep(min(REST_FACTOR * took, PAGE_SECONDS - took))
 
     def _update(self, parts: list[Any]) -> None:
         """Take a response, in which a pair of numbers stands for a range of the known parts."""
@@ -164,5 +155,5 @@ class _Tab:
             if now - self._refreshed_at > PAGE_SECONDS:
                 self._headers = {}
                 self._is_wanted.set()
-            elif self._delay_seconds or now - self._answered_at > PULSE_SECONDS / 2:
+            elif now - self._answered_at > PULSE_SECONDS / 2:
                 await self._browser.get("/pulse", {"X-Croncord-Live": "1"})

@@ -100,7 +100,7 @@ class YearOldCluster:
         born = end - timedelta(days=365)
         state = ClusterState()
         state.cluster_id, state.session_key = "00000000000000aa", bytes(range(32))
-        state.level, state.term, state.fence = LEVEL, TERM, self._until
+        state.term, state.fence = TERM, self._until
         for job in self.jobs:
             for number, spec in enumerate(job.versions()):
                 at = born + timedelta(days=270) * number / VERSIONS
