@@ -1,4 +1,4 @@
-"""What users do besides since level 2: values, files, flows, approval, secret addresses, channels of teams."""
+"""More of what users do: parameters, files, workflows, approvals, webhooks and channels of teams."""
 
 import re
 from collections.abc import Iterator

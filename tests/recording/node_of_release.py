@@ -2,7 +2,7 @@
 
 The node is a real one. It lives as a user's does: jobs that succeed, fail, are tried again and follow
 each other, secrets, people, channels; at its end a script is still running. `activity_since_2` has what it does
-besides since that level.
+besides.
 """
 
 import json
