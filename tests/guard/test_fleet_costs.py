@@ -49,7 +49,8 @@ class Worker:
     def __init__(self, sessions, name):
         self.sessions, self.name = sessions, name
         self.has_run = asyncio.Event()
-        greeting = Attach(name=name, disk=name, cluster_id=sessions.replica.state.cluster_id)
+        cluster_id = sessions.replica.state.cluster_id
+        greeting = Attach(name=name, disk=name, cluster_id=cluster_id, level=LEVEL)
         self.connection = ConnectedWorker(sessions, greeting, self.receive, Peer(b"", "", ""))
 
     async def receive(self, message):

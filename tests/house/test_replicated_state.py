@@ -33,6 +33,8 @@ _LEVEL = r"(?:\b|_)(?:level|LEVEL|agreed)(?:\([\w., ]*\))?"
 _COMPARED = r" (?:[<>]=?|[=!]=|(?:not )?in) "
 BARE_COMPARISON = re.compile(rf"{_LEVEL}{_COMPARED}[(\[{{]?\d|\b\d+{_COMPARED}[\w.]*{_LEVEL}(?!\w)")
 MARK = re.compile(r"\b(?:since\(\s*|needs_level(?:: [\w\[\]]+)? = )(\d+)")
+LEVEL_CONSTANTS = {"LEVEL", "OLDEST_LEVEL", "UNMARKED", "_AUTONOMOUS_LEVEL"}
+"""The supported range, and the values with which stored logs and nodes are read. None is a rule."""
 NUMBER_CONSTANT = re.compile(
     r"^ *(_?[A-Z][A-Z\d_]*)(?:: [\w\[\]]+)? = \d+(?: +#.*)?$", re.MULTILINE
 )
@@ -71,8 +73,8 @@ def test_no_feature_level_is_compared_with_a_number():
 
 
 def comparisons_with_constants(source: str) -> list[str]:
-    """Return the lines that compare a feature level with a name for a number, except `LEVEL`."""
-    constants = set(NUMBER_CONSTANT.findall(source)) - {"LEVEL"}
+    """Return the lines that compare a feature level with a name for a number."""
+    constants = set(NUMBER_CONSTANT.findall(source)) - LEVEL_CONSTANTS
 
     def as_number(name: re.Match[str]) -> str:
         return "0" if name[1] in constants else name[0]

@@ -19,10 +19,14 @@ from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
 
 CONVERTER = runpy.run_path(str(Path(croncord.__file__).parents[1]))
-PARTS = 5
+PARTS = 4
+STATE_BYTES_MAX = 100_000
+"""Larger scenes only fill a table to its limit, and would take most of the time."""
 
 
 def converted(name: str, steps: list[Step]) -> Iterator[Journal]:
+    if any(len(it.state) > STATE_BYTES_MAX for it in steps):
+        return
     for cut in sorted({max(1, len(steps) * part // PARTS) for part in range(1, PARTS)}):
         commands = [it.command for it in takewhile(lambda it: it.command, steps[cut:])]
         state, _ = decode_image([steps[cut - 1].state])

@@ -106,7 +106,9 @@ def results(journals: Iterable[Journal]) -> bytes:
     """Return, by step, all that nodes must agree on. A journal itself records no text or digest."""
     found = {
         f"{name}, step {number}, {type(command).__name__}": {
-            "outcome": msgspec.msgpack.decode(encode_outcome(outcome)),
+            # Of a stored outcome's kind, nodes read only whether it is unchanged.
+            "is_unchanged": outcome.is_unchanged,
+            "outcome": msgspec.msgpack.decode(encode_outcome(outcome))[1:],
             "rows": outcome.rows,
             "audit": audit_entries(state, number, command, outcome),
             "digest": state.digest(),

@@ -165,7 +165,11 @@ class WorkerNode(HostNode):
             world,
             host.name,
             greeting=Attach(
-                name=self.name, disk=self.disk.id, cluster_id=self.cluster_id, instance=host.boot
+                name=self.name,
+                disk=self.disk.id,
+                cluster_id=self.cluster_id,
+                instance=host.boot,
+                level=LEVEL,
             ),
             credentials=WorkerCredentials(
                 key=host.key,

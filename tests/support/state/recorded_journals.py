@@ -19,13 +19,18 @@ def recorded(release: str) -> dict[str, list[Step]]:
     return read_journals(data / "scenes.xz") | read_journals(data / "stories.xz")
 
 
-def first_supported(steps: list[Step]) -> int:
+def first_supported(steps: list[Step]) -> int | None:
     """Return the index of the first recorded state from which the level is never too old."""
     levels = {at: split_level(iter([it.state]))[0] for at, it in enumerate(steps) if it.state}
     last_old = max((at for at, level in levels.items() if level < OLDEST_LEVEL), default=-1)
-    return min(at for at in levels if at > last_old)
+    return min((at for at in levels if at > last_old), default=None)
 
 
-def supported_part(steps: list[Step]) -> list[Step]:
-    first = first_supported(steps)
-    return [Step(b"", "", b"", steps[first].state), *steps[first + 1 :]]
+@cache
+def supported(release: str) -> dict[str, list[Step]]:
+    """Return a release's journals from that state on."""
+    return {
+        name: [Step(b"", "", b"", steps[first].state), *steps[first + 1 :]]
+        for name, steps in recorded(release).items()
+        if (first := first_supported(steps)) is not None
+    }

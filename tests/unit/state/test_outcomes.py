@@ -8,7 +8,7 @@ from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.state import Outcome
 from tests.recording.journals_of_release import scenes
 from tests.recording.replay import replayed
-from tests.support.state.recorded_journals import SUPPORTED, recorded, supported_part
+from tests.support.state.recorded_journals import SUPPORTED, supported
 
 pytestmark = pytest.mark.heavy
 
@@ -21,7 +21,7 @@ def outcomes(journals):
 
 @pytest.mark.full
 def test_every_outcome_of_the_scenes_survives_a_round_trip():
-    old = [(key, supported_part(it)) for name in SUPPORTED for key, it in recorded(name).items()]
+    old = [journal for name in SUPPORTED for journal in supported(name).items()]
     accepted = set()
     for kind, outcome in outcomes([*old, *scenes(LEVEL)]):
         decoded = decode_outcome(encode_outcome(outcome), kind)

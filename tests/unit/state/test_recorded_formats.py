@@ -23,11 +23,15 @@ command). How, with examples, is in docs/internals/recipes.md, "Changing the rep
 
 CHOICE = re.compile(r"one of: ([^,()]*)")
 """The values of a field that takes only some, alone or as one of several types."""
+EMPTIED = ("state.acknowledgments.",)
+"""Tables that the conversion empties, so that no state at a supported level has them."""
 
 
 def faults(then: Format, now: Format, level: int | None) -> Iterator[str]:
     """Yield the incompatible changes. Without a level, only stored data must stay readable."""
     for path, (kind, default, *_) in then.items():
+        if f"{path}.".startswith(EMPTIED):
+            continue
         if path not in now:
             yield f"{path} is gone, and journals hold it"
             continue

@@ -28,7 +28,7 @@ from tests.support.state.recorded_journals import (
     SUPPORTED,
     first_supported,
     recorded,
-    supported_part,
+    supported,
 )
 
 pytestmark = pytest.mark.heavy
@@ -64,17 +64,17 @@ def different_results(path, printed):
 
 
 @pytest.mark.parametrize(
-    ("release", "name"), [(release, name) for release in SUPPORTED for name in recorded(release)]
+    ("release", "name"), [(release, name) for release in SUPPORTED for name in supported(release)]
 )
 def test_a_journal_gives_the_states_and_records_that_its_release_had(release, name):
-    found = first_difference(supported_part(recorded(release)[name]))
+    found = first_difference(supported(release)[name])
     assert not found, f"\nIn {name!r}, {found}\n{ADVICE.format(name=release)}"
 
 
 @pytest.mark.parametrize("name", SUPPORTED)
 def test_stored_text_outcomes_and_digests_equal_those_of_a_release(name, tmp_path):
     path = tmp_path / "journals.xz"
-    write_journals(path, ((key, supported_part(it)) for key, it in recorded(name).items()))
+    write_journals(path, supported(name).items())
     found = different_results(path, RELEASES[name].python(REPLAY, "--results", path))
     assert found[:5] == [], ADVICE.format(name=name)
 

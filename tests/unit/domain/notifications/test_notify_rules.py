@@ -4,19 +4,25 @@ import msgspec
 import pytest
 
 from croncord.domain.model import Target
+from croncord.domain.notifications.alert_rules import Owed, judge_run
 from croncord.domain.notifications.model import JOB_KINDS, AlertState, Notify, NotifySettings, Route
 from croncord.domain.notifications.routing import (
-    alert_state_after_job_change,
     channels_of,
     is_overdue,
-    judge,
+    kinds_of,
     next_try,
     takes_too_long,
+    without_unused_alerts,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from tests.support.builders import NOON, Cluster, at
 
 DEFAULTS = NotifySettings()
+
+
+def judge(row, before, job, settings):
+    wanted, owed = kinds_of(job, settings), Owed(failures=0, is_reduced=False)
+    return judge_run(row, before, job, wanted=wanted, others=(), at=at(60), owed=owed)
 
 
 def job_and_row(state="failed", *, trigger="schedule", lane="", **fields):
@@ -113,15 +119,14 @@ def test_a_backfilled_success_ends_an_alert_but_is_no_sign_of_life():
     assert judged.alert_state == AlertState(since=NOON, is_late=True)
 
 
-def test_each_node_of_an_every_node_job_has_its_own_alert():
+def test_a_stored_alert_of_one_node_ends_only_with_a_success_there():
     fields = {"target": Target(every_node=True)}
-    job, row = job_and_row("failed", lane="n2", **fields)
-    judged = judge(row, AlertState(trouble={"n1": "failure"}), job, DEFAULTS)
-    assert judged.alert_state.trouble == {"n1": "failure", "n2": "failure"}
+    before = AlertState(trouble={"n1": "failure", "n2": "failure"})
     job, row = job_and_row("succeeded", lane="n3", **fields)
-    assert judge(row, judged.alert_state, job, DEFAULTS).kinds == ()
+    assert judge(row, before, job, DEFAULTS).kinds == ()
     job, row = job_and_row("succeeded", lane="n1", **fields)
-    assert judge(row, judged.alert_state, job, DEFAULTS).kinds == ("recovery",)
+    judged = judge(row, before, job, DEFAULTS)
+    assert (judged.kinds, judged.alert_state.trouble) == (("recovery",), {"n2": "failure"})
 
 
 @pytest.mark.parametrize(
@@ -142,11 +147,10 @@ def test_a_job_is_late_once_when_nothing_succeeded_for_too_long(
     assert is_overdue(job, alert_state, at(seconds)) == is_late
 
 
-def test_a_resumed_job_gets_its_whole_time_again():
+def test_a_job_that_runs_on_one_node_keeps_no_alert_of_a_node():
     job, _ = job_and_row(expect_within_seconds=60)
     old = AlertState(since=NOON, is_late=True, trouble={"": "failure", "n1": "failure"})
-    assert alert_state_after_job_change(job, old, at(90), resumed=True).since == at(90)
-    assert alert_state_after_job_change(job, old, at(90), resumed=False) == AlertState(
+    assert without_unused_alerts(job, old) == AlertState(
         since=NOON, is_late=True, trouble={"": "failure"}
     )
 

@@ -51,14 +51,10 @@ def test_values_order_digest_and_bytes_equal_those_of_a_plain_table(seed):
     assert list(packed.copy_entries().encoded_items()) == encoded
 
 
-@pytest.mark.parametrize("has_old_digest", [False, True])
-def test_adding_a_recent_run_equals_rewriting_all_and_keeps_the_order_of_outputs(has_old_digest):
+def test_adding_a_recent_run_equals_rewriting_all_and_keeps_the_order_of_outputs():
     cluster = Cluster()
     sample = cluster.trigger(cluster.add_job())
     dice, plain, recent = random.Random(0), Table(tuple[Run, ...]), RecentTable()
-    if has_old_digest:
-        plain.use_unsorted_digest()
-        recent.use_unsorted_digest()
     for step in range(150):
         run = msgspec.structs.replace(
             sample,
