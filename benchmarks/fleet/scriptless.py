@@ -60,6 +60,8 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.tls import caller
 
 CLOCK = SystemClock()
+_OWN_LEVEL: dict[str, Any] = {"level": LEVEL} if "level" in Attach.__struct_fields__ else {}
+"""A worker of release 0.7.0 does not state it."""
 EXECUTION = Execution(user="root", directory="/root", interpreter="/bin/sh", path="/usr/bin:/bin")
 CONNECTING_AT_ONCE = 12
 UPTIME_SECONDS = 30 * 86400
@@ -199,7 +201,11 @@ class Worker:
         self._disk = random.Random(name).randbytes(8).hex()
         self.attachment = SharedClockAttachment(
             greeting=Attach(
-                name=name, disk=self._disk, cluster_id=joined.cluster_id, instance=self._disk
+                name=name,
+                disk=self._disk,
+                cluster_id=joined.cluster_id,
+                instance=self._disk,
+                **_OWN_LEVEL,
             ),
             credentials=WorkerCredentials(
                 key=joined.worker_key,
