@@ -217,11 +217,10 @@ class ClusterClock:
     def _log_change(self, system_origin: datetime, verdict: Verdict, step: timedelta) -> None:
         was_right = self._verdict.is_of_machine
         if was_right and not verdict.is_of_machine:
-            sides = (
-                "the other nodes report a different time"
-                if verdict.is_settled
-                else "no other node confirms that this clock is correct"
-            )
+            if verdict.is_settled:
+                sides = "the other nodes report a different time"
+            else:
+                sides = "no other node confirms that this clock is correct"
             ahead = _by(system_origin - verdict.origin, "ahead", "behind")
             log.warning("ignoring this node's system clock: it is %s, and %s", ahead, sides)
         elif verdict.is_of_machine and not was_right:

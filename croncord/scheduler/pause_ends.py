@@ -47,7 +47,8 @@ def due_ends(state: ClusterState, facts: PlannerInput) -> tuple[EndQuiet | None,
         failures=_passed(failures, facts.now),
         problems=_passed(problems, facts.now),
     )
-    if facts.knows_time and (resumed or command.mutes or command.failures or command.problems):
+    has_ends = resumed or command.mutes or command.failures or command.problems
+    if facts.knows_time and has_ends:
         return command, None
     ends = (end for _, end in pauses + mutes + failures + problems)
     return None, min((it for it in ends if it > facts.now), default=None)

@@ -348,7 +348,5 @@ def _due_assignments(
 
 def _may_still_run(state: ClusterState, job: Job, node: str) -> bool:
     """Whether the node has a lost run that the new one may have to wait for. Only the node knows."""
-    return any(
-        run.node == node and (run.job_id == job.id or bool(run.locks and job.spec.locks))
-        for run in state.lost.values()
-    )
+    lost = (run for run in state.lost.values() if run.node == node)
+    return any(run.job_id == job.id or bool(run.locks and job.spec.locks) for run in lost)

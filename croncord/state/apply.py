@@ -10,7 +10,7 @@ from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.job_conditions import advance_waits
 
-_FIRST_YEAR, _END_YEAR = 1970, 2200
+_YEARS = range(1970, 2200)
 """The range of schedules. Within it, date arithmetic cannot overflow."""
 
 
@@ -20,7 +20,7 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     The same state and command give the same outcome on every node. Never raises, whatever the
     command contains.
     """
-    if not _FIRST_YEAR <= command.at.year < _END_YEAR:
+    if command.at.year not in _YEARS:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
     for_all_nodes = state.paused, state.label_limits.digest
     outcome = _refuse_stale_term(state, command) or command.apply(state)

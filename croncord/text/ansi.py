@@ -237,11 +237,10 @@ def _apply(style: _Style, parameters: str) -> _Style:
         if code in (38, 48):
             colour, used = _extended(codes[at : at + 4])
             at = at + used if used else len(codes)  # nothing is known after a malformed colour
-            style = (
-                style._replace(foreground=colour)
-                if code == 38
-                else style._replace(background=colour)
-            )
+            if code == 38:
+                style = style._replace(foreground=colour)
+            else:
+                style = style._replace(background=colour)
         else:
             style = _simple(style, code)
     return style

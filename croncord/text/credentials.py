@@ -277,7 +277,8 @@ def _option_values(text: str) -> Iterator[_Match]:
         elif token.start() < end:
             continue
         elif option and (found := _compiled(option).match(text, token.start())):
-            option, end = "", found.end()  # a later one belongs to the command that it starts
+            option = ""
+            end = found.end()  # a later one belongs to the command that it starts
             if not _compiled(_SWITCH).fullmatch(found["secret"]):
                 yield _Match(found.span("secret"), found["secret"], is_certain=True)
         elif program := _compiled(_PROGRAM).fullmatch(word):

@@ -87,11 +87,11 @@ def pasted_text_hint(text: str, error: str) -> str:
     if "```" in near:
         return "Remove the Markdown code fences (the lines with ```) from the file."
     character = next((c for c in near if c in _PASTED), "")
+    if not character:
+        return ""
     return (
         f"That line or the line before it contains {_PASTED[character]}. Replace it with the plain ASCII "
         "character."
-        if character
-        else ""
     )
 
 

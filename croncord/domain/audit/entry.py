@@ -74,13 +74,13 @@ class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):
     action: str = ""
 
     def matches(self, entry: AuditEntry) -> bool:
-        return (
-            (self.since is None or entry.at >= self.since)
-            and (self.until is None or entry.at < self.until)
-            and _is_named(entry.by, self.by, ":")
-            and _is_named(entry.subject, self.subject, ":")
-            and (self.action in ("", entry.action) or entry.action.startswith(f"{self.action}."))
-        )
+        if self.since is not None and entry.at < self.since:
+            return False
+        if self.until is not None and entry.at >= self.until:
+            return False
+        if not (_is_named(entry.by, self.by, ":") and _is_named(entry.subject, self.subject, ":")):
+            return False
+        return self.action in ("", entry.action) or entry.action.startswith(f"{self.action}.")
 
 
 def _is_named(whole: str, wanted: str, mark: str) -> bool:

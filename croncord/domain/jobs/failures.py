@@ -207,7 +207,8 @@ def is_owed(run: Run, work: Work, *, is_reported: bool) -> bool:
         return has_inputs or is_reported
     # A pause is meant to stop scheduled runs, but not to discard what someone has asked for.
     is_repair = run.inherited.generation > 0  # a rerun, or a step that follows one
-    return is_repair or (has_inputs and bool(run.by or run.inherited.request))
+    is_requested = bool(run.by or run.inherited.request)
+    return is_repair or (has_inputs and is_requested)
 
 
 def covered_keys(run: Run, work: Work, spec: JobSpec) -> set[str]:

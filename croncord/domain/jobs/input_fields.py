@@ -137,15 +137,13 @@ def _full_container(container: Any) -> Any:
 def misplaced_field_warnings(spec: JobSpec) -> list[str]:
     """Warn of variables and labels that are named like a job field that the job does not set."""
     optional = _OPTIONAL_FIELDS | {"script"} if spec.runs_image_alone else _OPTIONAL_FIELDS
+    unset = {it for it in optional if getattr(spec, it) == getattr(_DEFAULT_JOB, it)}
+    tables = {"environment": spec.environment, "target.labels": spec.target.labels}
     return [
         f"`{name}` {_misplaced(table)}."
-        for table, names in (
-            ("environment", spec.environment),
-            ("target.labels", spec.target.labels),
-        )
+        for table, names in tables.items()
         for name in names
-        for field in (name, name + SECONDS_SUFFIX)
-        if field in optional and getattr(spec, field) == getattr(_DEFAULT_JOB, field)
+        if name in unset or name + SECONDS_SUFFIX in unset
     ]
 
 

@@ -127,6 +127,10 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
     job = notification.job or "a job"
     zone = facts.zone
     ended = _ENDED.get(notification.reason)
+    if notification.detail:
+        fetching = "cannot be fetched from its URL"
+    else:
+        fetching = ended or "can be fetched from its URL again"
     sentences = {
         "failure": f"{job} {_HOW.get(notification.state, 'failed')}{_ending(notification, facts)}{_streak(notification)}",
         "recovery": f"{job} {_how_it_ended(notification)}{_still(notification)}",
@@ -146,12 +150,7 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
         "delayed": f"the cluster has repeatedly delayed or skipped scheduled runs{_since(notification, zone)}",
         "on_time": "the cluster starts scheduled runs on time again",
         "clock": f"the clock of {notification.node} was set back: upcoming runs were rescheduled",
-        "calendar": f"the calendar {notification.calendar} "
-        + (
-            "cannot be fetched from its URL"
-            if notification.detail
-            else ended or "can be fetched from its URL again"
-        ),
+        "calendar": f"the calendar {notification.calendar} {fetching}",
         "source_failure": f"the git source {notification.git_source} cannot be synced",
         "source_recovery": f"the git source {notification.git_source} {ended or 'recovered'}",
         "source_warning": f"the git source {notification.git_source} undid a manual change",
@@ -160,11 +159,8 @@ def _main_headline(notification: Notification, facts: JobFacts) -> str:
     # The work of the run that ends an alert is not the work that was given up.
     names_work = notification.kind != "recovery" or not notification.is_given_up
     work = f": {notification.work}" if notification.work and names_work else ""
-    paused = (
-        ", and is now paused"
-        if notification.is_paused and notification.kind in ("failure", "lost")
-        else ""
-    )
+    has_paused = notification.is_paused and notification.kind in ("failure", "lost")
+    paused = ", and is now paused" if has_paused else ""
     return " ".join(f"{sentences[notification.kind]}{paused}{work}".split())
 
 
@@ -254,12 +250,10 @@ def _other_event_lines(notification: Notification, facts: JobFacts) -> list[str]
         lines.append("Run `croncord doctor` for advice.")
     if notification.kind == "approval":
         lines += notification.detail.split("\n")
+    elif notification.detail and notification.kind == "test":
+        lines.append(f"Sent by {notification.detail}.")
     elif notification.detail and notification.kind != "unusual":
-        lines.append(
-            f"Sent by {notification.detail}."
-            if notification.kind == "test"
-            else notification.detail
-        )
+        lines.append(notification.detail)
     return [readable(line) for line in lines]
 
 
@@ -373,9 +367,7 @@ def payload(
             "node": notification.node or None,
             "attempt": notification.attempt,
             "nominal_time": _iso(notification.nominal_time),
-            "business_date": str(notification.business_date)
-            if notification.business_date
-            else None,
+            "business_date": notification.business_date and str(notification.business_date),
             "exit_code": notification.exit_code,
             "signal": notification.signal,
             "detail": notification.detail,

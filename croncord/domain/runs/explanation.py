@@ -163,11 +163,10 @@ _DUE = MappingProxyType(
 
 
 def _due(run: Run, spec: JobSpec | None) -> Step:
-    because = (
-        f"The run is a rerun of run {run.rerun_of}, which was due"
-        if run.rerun_of
-        else _DUE[run.trigger]
-    )
+    if run.rerun_of:
+        because = f"The run is a rerun of run {run.rerun_of}, which was due"
+    else:
+        because = _DUE[run.trigger]
     if is_for_boot_or_join(run):
         is_boot = spec is not None and spec.target.on_boot and not spec.target.on_join
         came = " booted" if is_boot else " joined the cluster"

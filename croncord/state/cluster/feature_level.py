@@ -13,9 +13,10 @@ from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
 
 _VIEW: Final = "level"
-_HOLD, _RELEASE = "hold-level", "release-level"
 """A hold is stored as a saved view that belongs to no user. The view's query has the last action
 and its actor: `hold-level user:ada`."""
+_HOLD: Final = "hold-level"
+_RELEASE: Final = "release-level"
 
 
 class NeedsUpgrade(Conflict):

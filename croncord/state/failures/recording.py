@@ -455,7 +455,9 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
         count_in_backfill(state, failure.backfill, failed=-1)
     # A node that returns can report on both losses, and on the earlier one first.
     current = state.run(earlier.id) if earlier else None
-    if current and (status(current).job == "success" or (current.is_open and failure.count <= 2)):
+    if current and status(current).job == "success":
+        return
+    if current and current.is_open and failure.count <= 2:
         return
     if failure.count > 1:
         restored = replace(

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run, Turn
 from croncord.state.command import Command
-from croncord.state.groups.group import GROUPS, group_of
+from croncord.state.groups.group import GROUPS, Group, group_of
 from croncord.state.groups.overlap import apply_policy, groups_ahead
 from croncord.state.runs.endings import skip_pending
 from croncord.state.state import ClusterState
@@ -47,11 +47,15 @@ def _advance(state: ClusterState, group_id: str, command: Command) -> list[Run]:
         return skip_pending(state, pending, Reason.ROLLOUT_STOPPED, command, group.stop_cause)
     if (excess := len(members.with_turn) - group.places) > 0:
         _withdraw_turns(state, members, excess)
-    elif members.ready and (
-        members.with_turn or (group.has_started and not groups_ahead(state, members.next_run))
-    ):
+    elif members.ready and _may_continue(state, group, members):
         _give_turns(state, members, command.at)
     return []
+
+
+def _may_continue(state: ClusterState, group: Group, members: Members) -> bool:
+    if members.with_turn:
+        return True
+    return group.has_started and not groups_ahead(state, members.next_run)
 
 
 def _start_queued(state: ClusterState, job_id: str, at: datetime) -> None:

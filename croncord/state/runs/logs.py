@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import msgspec
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import LogInfo, Run
+from croncord.domain.runs.record import Attempt, LogInfo, Run
 from croncord.state.command import Command, Part
 from croncord.state.state import ClusterState, Outcome
 
@@ -57,13 +57,16 @@ def _closed(run: Run, closure: LogClosure) -> Run | None:
         if not is_lost or run.log.sha256 != closure.expect_sha256:
             return None
         return msgspec.structs.replace(run, log=closure.log)
-    attempts = tuple(
-        msgspec.structs.replace(attempt, log=closure.log)
-        if attempt.number == closure.attempt and attempt.lacks_log and not closure.expect_sha256
-        else attempt
-        for attempt in run.attempts
-    )
+    if closure.expect_sha256:
+        return None
+    attempts = tuple(_with_log(attempt, closure) for attempt in run.attempts)
     return None if attempts == run.attempts else msgspec.structs.replace(run, attempts=attempts)
+
+
+def _with_log(attempt: Attempt, closure: LogClosure) -> Attempt:
+    if attempt.number != closure.attempt or not attempt.lacks_log:
+        return attempt
+    return msgspec.structs.replace(attempt, log=closure.log)
 
 
 def awaits_result(state: ClusterState, run_id: str, attempt: int) -> bool:

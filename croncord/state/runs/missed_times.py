@@ -51,5 +51,7 @@ def note_missed_time(state: ClusterState, ended: Run) -> None:
 def forget_missed_times(state: ClusterState, run: Run) -> None:
     """Let a scheduled run, or the rerun of one of them, stand for the job's missed times."""
     missed = MISSED_TIMES.of(state).get(run.job_id)
-    if missed and (is_scheduled(run) or (run.rerun_of and run.nominal_time >= missed.first)):
+    if missed is None:
+        return
+    if is_scheduled(run) or (run.rerun_of and run.nominal_time >= missed.first):
         del MISSED_TIMES.of(state)[run.job_id]

@@ -291,7 +291,8 @@ class RunQueues:
             return
         has_turn = _has_turn(state, job, line)
         has_company = state.count_runs(key.job_id, line.scope) > 1
-        if (_replaces(job, key) and has_company) or (may_be_skipped(job, key) and not has_turn):
+        replaces_others = _replaces(job, key) and has_company
+        if replaces_others or (may_be_skipped(job, key) and not has_turn):
             self.undecided.add(line)
         if not has_turn:
             self.without_turn.add(key)
