@@ -33,7 +33,9 @@ def converted(name: str, steps: list[Step]) -> Iterator[Journal]:
         if not commands or state.level >= CONVERTER["LEVEL"]:
             continue
         at = decode_command(commands[0]).at
-        apply(state, CONVERTER["ForceLevel"](at=at, term=state.term, level=CONVERTER["LEVEL"]))
+        force = CONVERTER["ForceLevel"](at=at, term=state.term, level=CONVERTER["LEVEL"])
+        if apply(state, force).refusal:  # the next command has an invalid time on purpose
+            continue
         first = Step(b"", "", b"", b"".join(encode_image(copy_state(state), [])))
         rest = (Step(it, "", b"", b"") for it in commands)
         yield f"{name}, converted after step {cut}", [first, *rest]

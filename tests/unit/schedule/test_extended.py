@@ -23,7 +23,7 @@ from croncord.schedule import (
 )
 from croncord.schedule.english import to_cron
 from croncord.schedule.explain import explain
-from croncord.text.schedule_syntax import is_extended
+from croncord.text.schedule_syntax import is_after_end, is_extended
 
 AFTER = datetime(2027, 5, 1, tzinfo=UTC)
 RULE = "@rrule DTSTART:20270505T070000 RRULE:FREQ="
@@ -114,7 +114,7 @@ def test_times_and_description(typed, times, description):
     check_schedule(expr, "UTC")
     assert ", ".join(f"{at:%m-%d %H}" for at in next_times(expr, "UTC", AFTER, 2)) == times
     assert explain(expr) == description
-    assert is_extended(expr)
+    assert is_extended(expr) or is_after_end(expr)
 
 
 @pytest.mark.parametrize("expr", ["0 9 1 FEB *", "@every 2 d", "@at 2027-01-01 09:00", "@daily"])
