@@ -78,7 +78,7 @@ END:VCALENDAR
 
 
 def whole(job: dict) -> dict:
-    """Return a job that has all fields of level 1 with those of level 2 as well."""
+    """Return the job with more of its fields set."""
     region = {"name": "REGION", "kind": "choice", "choices": ["eu", "us"], "default": "eu"}
     newer = {
         "after_mode": "all",
@@ -158,7 +158,7 @@ def _flow(node: FleetNode) -> str:
 
 
 def asked(node: FleetNode) -> list[str]:
-    """Return the paths that are to be asked for besides what was there at level 1."""
+    """Return the paths that are to be asked for besides those of `node_of_release`."""
     jobs = [f"/api/v1/jobs/{job}/addresses" for job in ("asks", "elsewhere")]
     flows = [f"/api/v1/flows/{run['id']}" for run in _rows(node, "leaves")]
     given = [f"{run['id']}/files?attempt=0" for run in _rows(node, "asks") if run["given"]]
@@ -197,7 +197,7 @@ def approve(fleet: Fleet, node: FleetNode, run: str, keys: dict[str, str]) -> No
     """Have another person let a run start, which succeeds."""
     by = f"Bearer {keys['second']}"
     answer = node.call("POST", f"/api/v1/runs/{run}/approve", {}, Authorization=by)
-    if b"count as the same person" in answer.body:  # from feature level 4 on
+    if b"count as the same person" in answer.body:
         _approve_as_user(node, run)
     else:
         _done(answer)

@@ -136,7 +136,7 @@ def _newest(ordered: Sequence[Run]) -> list[Run]:
     known = {run.id for run in ordered}
 
     def slot_of(run: Run) -> str:
-        # Steps from below feature level 4 have no lane; their upstream run identifies the path.
+        # A stored step can lack its lane; its upstream run then identifies the path.
         has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
         return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
 
