@@ -16,7 +16,7 @@ from croncord.client.connection import find_connection
 from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.fields import field_types
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import CronCordError
 from croncord.operations import NO_CONTENT, Operation, ReadInput
 
 Call = Callable[[Transport, argparse.Namespace], Awaitable[int | None]]
@@ -73,8 +73,6 @@ async def note_unconfirmed(
 
     try:
         found = (await client.call(ops.LIST_UNCONFIRMED, ReadInput())).value.items
-    except NotFound:  # a release without autonomous jobs
-        return False
     except CronCordError as error:  # the change itself must not look failed
         note(f"note: the nodes of autonomous jobs were not checked: {printable(error.message)}")
         return False

@@ -17,7 +17,7 @@ from croncord.domain.reasons import reason_words
 from croncord.errors import ConfigError, NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
-from croncord.operations.problems import EFFECT_UNTIL_UPGRADE, acknowledgment_terms, report_effect
+from croncord.operations.problems import acknowledgment_terms, report_effect
 
 _Change = Operation[Any, ops.FailureReport]
 _NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
@@ -95,11 +95,13 @@ async def _change(
             "no failures are selected",
             hint="Specify a group from `croncord failure list`, --job NAME, --run ID or --all.",
         )
-    body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
-    if args.run:  # release 0.4.0 rejects the field
-        body["run"] = args.run
-    if args.all:  # release 0.5.0 rejects the field
-        body["all"] = True
+    body = {
+        "group": args.group or "",
+        "job": args.job or "",
+        "tags": args.tag or [],
+        "run": args.run or "",
+        "all": args.all,
+    }
     if getattr(args, "note", None):
         body["note"] = args.note
     if "acknowledged" in args:
@@ -181,9 +183,6 @@ def finish_report(args: argparse.Namespace, reply: Reply[ops.FailureReport], don
 def _print_effect(reply: Reply[ops.FailureReport]) -> None:
     done = [it for it in reply.value.results if not it.error]
     if not done:
-        return
-    if "is_given_up" not in reply.json["results"][0]:
-        echo(EFFECT_UNTIL_UPGRADE)
         return
     echo(fmt.printable(report_effect(done)))
     if jobs := {it.job for it in done if it.is_given_up}:

@@ -7,7 +7,7 @@ the meaning come before corrections of the spelling.
 import argparse
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
@@ -53,10 +53,9 @@ class Commands:
     """Finds the command that a user means by an unknown one."""
 
     def __init__(
-        self, names: Mapping[str, str], parser_of: Callable[[str], argparse.ArgumentParser]
+        self, nouns: Collection[str], parser_of: Callable[[str], argparse.ArgumentParser]
     ) -> None:
-        """`names` maps all names of the nouns to the current ones, which `parser_of` takes."""
-        self._names = names
+        self._names = nouns
         self._parser_of = parser_of
 
     def hint(self, words: Words, program: str) -> str:
@@ -76,8 +75,8 @@ class Commands:
                 return _question(program, fixed) + self._other_reading(words, fixed)
         if candidates:
             return _usage(command_of(self._parser_of(candidates[0][0]), candidates[0]))
-        noun = self._names.get(words[0]) or self._names.get(words[0].removesuffix("s"))
-        if noun is None:
+        noun = words[0] if words[0] in self._names else words[0].removesuffix("s")
+        if noun not in self._names:
             return "Run `croncord --help` to list the commands."
         listing = f"Run `croncord {noun} --help` to list the commands."
         if "show" not in self._verbs(noun) or words[2:]:
@@ -103,7 +102,7 @@ class Commands:
         """Yield the command lines that may be meant, the most likely first."""
         word, *rest = words
         if word in self._names:
-            yield from self._below(self._names[word], rest)
+            yield from self._below(word, rest)
             return
         yield from self._phrases(words)
         yield from self._phrases([word.removesuffix("s"), *rest])
@@ -116,7 +115,7 @@ class Commands:
         for noun in (*first, *_NOUNS_OF_BARE_VERBS):
             yield from self._by_verb(noun, words)
         for noun in _by_spelling(word, self._names):
-            yield from self._below(self._names[noun], rest)
+            yield from self._below(noun, rest)
         yield from self._by_misspelled_verb("job", words)
 
     def _after_verb(self, verb: str, words: Words) -> Iterator[Words]:
@@ -130,7 +129,7 @@ class Commands:
     def _nouns(self, word: str) -> list[str]:
         forms = (word, word.removesuffix("s"))
         meant = [*forms, *(it for form in forms for it in guesses.meanings(form, guesses.NOUNS))]
-        return [*dict.fromkeys(self._names[it] for it in meant if it in self._names)]
+        return [*dict.fromkeys(it for it in meant if it in self._names)]
 
     def _phrases(self, words: Words, length_min: int = 1) -> Iterator[Words]:
         return (it for it in _phrases(words, length_min) if it[0] in self._names)

@@ -7,8 +7,8 @@ from typing import Final
 
 from croncord.client.connection import find_connection
 from croncord.client.http import Transport
-from croncord.errors import Unreachable, Unsupported
-from croncord.operations.jobs import LIST_JOBS, LIST_NAMES, JobsQuery, NamesQuery
+from croncord.errors import Unreachable
+from croncord.operations.jobs import LIST_NAMES, NamesQuery
 from croncord.text.printable import printable
 
 WAIT_SECONDS: Final = 3
@@ -27,23 +27,6 @@ def fetch_names(args: argparse.Namespace, prefix: str) -> dict[str, str]:
 
 
 async def _names(client: Transport, prefix: str) -> dict[str, str]:
-    try:
-        async with asyncio.timeout(WAIT_SECONDS):
-            reply = await client.call(LIST_NAMES, NamesQuery(prefix=prefix, stale="allow"))
-    except Unsupported:
-        return await _names_before_0_7(client, prefix)
+    async with asyncio.timeout(WAIT_SECONDS):
+        reply = await client.call(LIST_NAMES, NamesQuery(prefix=prefix, stale="allow"))
     return {it["name"]: it["summary"] for it in reply.json["items"]}
-
-
-async def _names_before_0_7(client: Transport, prefix: str) -> dict[str, str]:
-    """Read the job list, which is sorted by name, as far as the prefix goes."""
-    names: dict[str, str] = {}
-    async with asyncio.timeout(WAIT_SECONDS) as timeout:
-        async for page in client.call_pages(LIST_JOBS, JobsQuery(q=prefix, stale="allow")):
-            for job in page.json["items"]:
-                if job["name"].startswith(prefix):
-                    names[job["name"]] = job.get("description", "").partition("\n")[0]
-                elif job["name"] > prefix:
-                    return names
-            timeout.reschedule(asyncio.get_running_loop().time() + WAIT_SECONDS)
-    return names

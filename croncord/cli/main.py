@@ -104,7 +104,7 @@ def root_parser(nouns: Nouns) -> Parser:
     parser = Parser(
         prog="croncord",
         usage="croncord COMMAND [OPTION...]",
-        description=f"{DESCRIPTION}\n\n{_command_list(_current(nouns))}",
+        description=f"{DESCRIPTION}\n\n{_command_list(nouns)}",
         epilog=_EXAMPLES,
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
@@ -129,12 +129,12 @@ def whole_parser(nouns: Nouns, *, only: Mapping[str, str] | None = None) -> Pars
     parser.add_argument("--version", action="store_true", help="print the version")
     add_connection_options(parser)
     commands = parser.add_subparsers(title="commands", metavar="COMMAND")
-    for name, noun in _current(nouns).items():
+    for name, noun in nouns.items():
         if only is None or name in only:
             _add_command(commands, noun, only[name] if only else "")
         else:
             commands.add_parser(name, help=noun.about)
-    parser.drop_old_names()
+    parser.drop_aliases()
     return parser
 
 
@@ -211,12 +211,11 @@ def _singular(word: str, rest: Sequence[str], nouns: Nouns) -> list[str]:
 
 def _parser_for(words: list[str], nouns: Nouns, root: Parser) -> Parser:
     """Return the parser of the command's noun. Exit with a hint if there is no such command."""
-    names = _names(nouns)
     noun = words[0]
     verb = "".join(words[1:2])
-    if noun not in names:
+    if noun not in nouns:
         root.fail(f"unknown command {noun!r}", _commands(nouns).hint(words, root.program))
-    parser = noun_parser(nouns[names[noun]], "" if verb.startswith("-") else verb)
+    parser = noun_parser(nouns[noun], "" if verb.startswith("-") else verb)
     parser.program = root.program
     command = verbs_of(parser)[noun]
     verbs = verbs_of(command)
@@ -231,17 +230,8 @@ def _parser_for(words: list[str], nouns: Nouns, root: Parser) -> Parser:
     return parser
 
 
-def _names(nouns: Nouns) -> dict[str, str]:
-    """Map all names of the nouns to the current ones."""
-    return {it: name for name, noun in nouns.items() for it in (name, noun.old_name) if it}
-
-
 def _commands(nouns: Nouns) -> Commands:
-    return Commands(_names(_current(nouns)), cache(lambda name: noun_parser(nouns[name])))
-
-
-def _current(nouns: Nouns) -> Nouns:
-    return {name: it for name, it in nouns.items() if not it.is_replaced}
+    return Commands(nouns, cache(lambda name: noun_parser(nouns[name])))
 
 
 def _program(args: argparse.Namespace) -> str:

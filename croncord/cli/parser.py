@@ -105,7 +105,7 @@ class Parser(argparse.ArgumentParser):
         """Print a usage error, and exit with status 2."""
         self.exit(2, f"error: {message}\nhint: {hint}\n")
 
-    def drop_old_names(self) -> None:
+    def drop_aliases(self) -> None:
         """Remove all hidden aliases, for generators that would list them."""
         verbs = verbs_of(self)
         for name, current in current_names(self).items():
@@ -113,7 +113,7 @@ class Parser(argparse.ArgumentParser):
                 del verbs[name]
         for parser in verbs.values():
             assert isinstance(parser, Parser)
-            parser.drop_old_names()
+            parser.drop_aliases()
 
     def format_help(self) -> str:
         """Format `--help-all`, with the basic commands and the common options first."""
@@ -208,9 +208,9 @@ class SingleValue(argparse.Action):
         setattr(namespace, self.dest, values)
 
 
-def add_alias(commands: Nouns[Any], old: str, *, of: str) -> None:
-    """Accept another name for a command, such as its old one. Help does not list it."""
-    commands.choices[old] = commands.choices[of]
+def add_alias(commands: Nouns[Any], alias: str, *, of: str) -> None:
+    """Accept another name for a command, such as `ls` for `list`. Help does not list it."""
+    commands.choices[alias] = commands.choices[of]
 
 
 def add_noun(nouns: Nouns[Any], name: str, about: str, *, basic: Sequence[str] = ()) -> Verbs[Any]:

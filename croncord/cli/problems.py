@@ -154,8 +154,6 @@ def _print_acknowledged(target: str, done: ops.ChangedProblems) -> None:
     now = datetime.now(UTC)
     effect = done.effect(lambda at: fmt.absolute(at, now))
     echo(fmt.printable(f"Acknowledged {done.names or target}. {effect}".strip()))
-    if not done.problems and any(it.startswith("failure/") for it in done.keys):
-        echo(ops.EFFECT_UNTIL_UPGRADE)
     for it in done.problems:
         if it.given_up:
             echo(fmt.printable(undo_advice(it.name)))

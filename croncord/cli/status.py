@@ -18,7 +18,6 @@ from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_CLUSTER, ClusterView
 from croncord.operations.health_checks import (
     has_leader,
-    health_of,
     is_expected,
     nodes_up,
     unlisted_checks,
@@ -75,7 +74,7 @@ def _print(lines: Iterable[str]) -> None:
 
 
 def _print_heading(cluster: ClusterView) -> None:
-    health = health_of(cluster)
+    health = cluster.health
     echo(coloured(health.title, health))
     if not has_leader(cluster):
         _print(_check_lines([it for it in health.checks if it.check == "quorum"]))
@@ -92,7 +91,7 @@ def _problem_lines(cluster: ClusterView, problems: Sequence[OpenProblem]) -> Ite
     causes = _by_cause(needing_attention)
     # Below a heading such as "n2 is down", other problems would read like its consequences.
     has_other_cause = any(group[0].kind != "nodes" for group in causes)
-    if has_other_cause and cluster.problems_title not in ("", health_of(cluster).title):
+    if has_other_cause and cluster.problems_title not in ("", cluster.health.title):
         yield from ("", cluster.problems_title)
     for group in causes[:_CAUSES_SHOWN]:
         affected = sorted({it.name for it in needing_attention if it.caused_by == group[0].key})

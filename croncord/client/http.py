@@ -2,8 +2,8 @@
 
 It tries the next node after a connection failure or a node's 503: then nothing was done. A
 request whose response was lost is retried only if it is idempotent. The idempotency key that
-every change carries is not enough for that: nodes ignore it for some operations, older releases for
-more, and a node checks a request against the current state before it looks up the key.
+every change carries is not enough for that: nodes ignore it for some operations, and a node
+checks a request against the current state before it looks up the key.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ PATIENCE_SECONDS = 10.0
 _PAUSE_SECONDS = 0.25
 _ANY_ENDPOINT = "/api/v1/nodes"
 _PAGE = 1000
-"""The largest page that every release accepts."""
+"""The largest page that a node accepts."""
 _CHECK_BEFORE_RETRY = "Check whether the change was applied before you retry."
 _HELP_LINK = re.compile(r'<(/[\w/#%.~-]+)>; rel="help"')
 _CHECK_PROXY = (
@@ -95,7 +95,7 @@ class Transport:
             repeatable=is_replacement or operation.is_idempotent or is_idempotent,
         )
         if form is None and hasattr(operation.body, "idempotency_key"):
-            # Every release recognizes the key in such a body.
+            # A node recognizes the key in such a body.
             fields = {"idempotency_key": _new_key()} | (request.body or {})
             request = replace(request, body=fields, repeatable=True)
         answer = await self._call(_with_new_key(request), retry_unreachable_seconds)

@@ -5,11 +5,9 @@ from typing import Any
 import msgspec
 
 from croncord import errors
-from croncord.client.wire import SEVERAL
 from croncord.errors import CronCordError, FieldError, Invalid
 
 _NO_ENDPOINT = "no page or endpoint exists at this URL"
-_NO_ENDPOINT_BEFORE_0_4 = "there is nothing at this address"
 _BY_STATUS: dict[int, type[CronCordError]] = {
     400: errors.Malformed,
     401: errors.Unauthenticated,
@@ -31,12 +29,12 @@ def error_of(status: int, body: bytes, url: str, route: str = "this request") ->
     detail = str(problem.get("detail") or problem.get("title") or f"status {status}")
     hint = str(problem.get("hint") or "")
     if status == errors.Invalid.status:
-        return _invalid(problem, detail, hint)
+        return Invalid(_listed_fields(problem) or [FieldError("request", detail)], hint=hint)
     if status == errors.NoLeader.status and problem.get("title") == errors.NoLeader.title:
         return errors.NoLeader(detail, hint=hint)
     if status == errors.Unauthenticated.status:
         hint = hint or "Pass an API token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
-    if status == 405 or detail in (_NO_ENDPOINT, _NO_ENDPOINT_BEFORE_0_4):
+    if status == 405 or detail == _NO_ENDPOINT:
         return errors.Unsupported(
             f"{url} does not support {route}",
             hint="The node runs an older release. Upgrade it, or use the URL of a newer node.",
@@ -67,21 +65,6 @@ def _listed_fields(problem: dict[str, Any]) -> list[FieldError]:
         for it in listed
         if isinstance(it, dict)
     ]
-
-
-def _invalid(problem: dict[str, Any], detail: str, hint: str) -> CronCordError:
-    fields = _listed_fields(problem)
-    if repeated := [it.field for it in fields if it.field.endswith(SEVERAL)]:
-        option = f"--{repeated[0].removesuffix(SEVERAL)}"
-        return Invalid(
-            [
-                FieldError(
-                    option, "is given more than once, which this node's version does not support"
-                )
-            ],
-            hint=f"Pass {option} only once, or upgrade the node.",
-        )
-    return Invalid(fields or [FieldError("request", detail)], hint=hint)
 
 
 def _foreign(status: int, url: str) -> CronCordError:

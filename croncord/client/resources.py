@@ -8,17 +8,14 @@ from contextlib import AbstractAsyncContextManager
 from datetime import date, datetime
 from typing import Literal
 
-from msgspec.structs import replace
-
 from croncord.client.http import Transport
 from croncord.client.job_edits import edited_definition
 from croncord.client.typed import I, Listing, T
-from croncord.client.waiting import outcome_of, wait_for_all_nodes
+from croncord.client.waiting import wait_for_all_nodes
 from croncord.errors import FieldError, Invalid
 from croncord.operations import Operation, ReadInput, job_plans, runs
 from croncord.operations import jobs as job_ops
 from croncord.operations.cluster import GET_CLUSTER, ClusterView
-from croncord.operations.health_checks import health_of
 from croncord.text.printable import printable
 
 Names = str | Iterable[str]
@@ -182,9 +179,7 @@ class AsyncRuns(_Resource):
 
     async def get(self, run: str) -> runs.RunWithOutcome:
         """Return a run, with the `outcome` of its job on all nodes and for all items."""
-        async with self._connect() as transport:
-            found = (await transport.call(runs.GET_RUN, runs.RunQuery(run=run))).value
-            return replace(found, outcome=await outcome_of(transport, found))
+        return await self._call(runs.GET_RUN, runs.RunQuery(run=run))
 
     async def wait(self, run: str, *, timeout_seconds: float | None = None) -> runs.RunWithOutcome:
         """Wait for all attempts, nodes and items, and return the run that decides `outcome.state`.
@@ -222,5 +217,4 @@ class AsyncCluster(_Resource):
 
     async def status(self) -> ClusterView:
         """Return the leader, the nodes and the health of the cluster."""
-        cluster = await self._call(GET_CLUSTER, ReadInput())
-        return replace(cluster, health=health_of(cluster))
+        return await self._call(GET_CLUSTER, ReadInput())

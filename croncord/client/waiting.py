@@ -3,22 +3,14 @@
 import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from datetime import datetime, timedelta
-
-import msgspec
 
 from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
-from croncord.domain.runs.status import describe_states, worst_state
 from croncord.operations import Operation
 from croncord.operations.runs import (
     GET_RUN,
-    LIST_RUNS,
-    NodeRun,
-    OutcomeView,
     RunQuery,
-    RunsQuery,
     RunView,
     RunWithOutcome,
 )
@@ -85,37 +77,15 @@ async def wait_for_all_nodes(client: Transport, run_id: str) -> Reply[RunWithOut
         async for reply in replies:
             if not _has_ended(reply.value):
                 continue
-            outcome = await outcome_of(client, reply.value)
+            outcome = reply.value.outcome
             if outcome.state in OPEN_STATES:
                 continue
-            is_worst = outcome.run in (run_id, "")
+            is_worst = outcome.run == run_id
             worst = reply if is_worst else await wait_until_ended(client, outcome.run)
-            if worst.value.outcome.state not in ("", outcome.state):
+            if worst.value.outcome.state != outcome.state:
                 continue  # it changed between the two requests
-            sent = reply.json.get("outcome") or msgspec.to_builtins(outcome)
-            return Reply(worst.json | {"outcome": sent}, RunWithOutcome)
+            return Reply(worst.json | {"outcome": reply.json["outcome"]}, RunWithOutcome)
     raise AssertionError("watch never ends")
-
-
-async def outcome_of(client: Transport, run: RunWithOutcome) -> OutcomeView:
-    """Return the outcome of a run on all nodes. Servers before 0.4 do not report it."""
-    if run.outcome.state or run.state not in _KNOWN_STATES:
-        return run.outcome
-    runs: list[RunView] = [run]
-    if run.shard_count > 1:
-        since = datetime.fromisoformat(run.nominal_time)
-        query = RunsQuery(job=run.job_id, since=since, until=since + timedelta(milliseconds=1))
-        listed = (await client.call_all(LIST_RUNS, query)).value
-        runs = [it for it in listed if it.decided_at == run.decided_at] or runs
-    states = [RunState(it.state) for it in runs]
-    state = worst_state(states)
-    lacks_records = state is RunState.SUCCEEDED and len(runs) < run.shard_count
-    return OutcomeView(
-        state="incomplete" if lacks_records else state.value,
-        summary=describe_states(states, run.shard_count),
-        run=runs[states.index(state)].id,
-        runs=[NodeRun.of(it, node=it.node or it.target) for it in runs],
-    )
 
 
 async def wait_for_attempt_after(client: Transport, run_id: str, attempt: int) -> int | None:

@@ -15,9 +15,6 @@ from croncord.errors import ConfigError
 
 Query = Mapping[str, str | int | Sequence[str] | None]
 """Query parameters. None and empty strings are not sent."""
-SEVERAL = "[]"
-"""The suffix of a multi-valued parameter's name. Nodes before 0.4 reject such a name, whereas they
-would silently ignore a repeated plain name."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,6 +87,6 @@ def target(url: URL, path: str, query: Query) -> URL:
     for name, given in query.items():
         listed = given if isinstance(given, list | tuple) else [given]
         values = [it for it in dict.fromkeys(listed) if it not in (None, "")]
-        wanted += [(name + SEVERAL if len(values) > 1 else name, it) for it in values]
+        wanted += [(name, it) for it in values]
     suffix = "?" + urlencode(wanted) if wanted else ""
     return URL(f"{str(url).rstrip('/')}{path}{suffix}", encoded=True)

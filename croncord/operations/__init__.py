@@ -62,10 +62,6 @@ _STOP_IT: Final = (
 STOP_THE_HOST = f"{_STOP_IT} At its return, it kills those runs and does not record them."
 STOP_THE_REMOVED_HOST = f"{_STOP_IT} Those runs are recorded only if it joins again under its name."
 INDEFINITELY: Final = QuietBody()
-QUIET_FIELD: Final = re.compile(
-    rb'(?<![\w-])(note|(?i:untill?|for([_-]?(sec|min|hour|day)[a-z]*)?))("\s*:|=)'
-)
-"""A field of `QuietBody` in JSON or a form, or a misspelled end, which must not pause forever."""
 
 
 class View(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,8 +114,6 @@ class Operation(Generic[I, O_co]):
     is_lenient: bool = False
     """For clients that never read an error: unknown query parameters and a trailing slash are
     ignored, and a raw body is optional."""
-    had_no_body: bool = False
-    """An earlier release ignored the body, so one without a `QUIET_FIELD` is still ignored."""
 
     @property
     def method(self) -> str:

@@ -290,7 +290,6 @@ PAUSE_CLUSTER = Operation(
     Paused,
     f"Pause the cluster. {PAUSE_EFFECT}".removesuffix("."),
     role="admin",
-    had_no_body=True,
     is_idempotent=True,
 )
 RESUME_CLUSTER = Operation(

@@ -1,7 +1,7 @@
 """Cluster health checks, with advice, based on one node's view of the cluster.
 
 The web UI, `cluster status`, `doctor`, `/readyz`, `/metrics` and the systemd status all use this
-result. For a node of an older release, the CLI evaluates the response itself.
+result.
 """
 
 import shlex
@@ -39,11 +39,6 @@ class Result(NamedTuple):
 
     check: HealthCheck
     nodes: Sequence[str] = ()
-
-
-def health_of(cluster: ClusterView) -> Health:
-    """Return the health that the node reported, or compute it for an older release."""
-    return cluster.health if cluster.health.checks else judge(cluster)
 
 
 def judge(cluster: ClusterFacts) -> Health:
@@ -87,7 +82,7 @@ def nodes_up(cluster: ClusterFacts) -> str:
 def unlisted_checks(cluster: ClusterView) -> list[HealthCheck]:
     """Return the failed checks that are no problem, or have not lasted long enough to be one."""
     known = _SAID_ELSEWHERE | {it.check.check for it in cluster.problems}
-    return [it for it in health_of(cluster).problems if it.check not in known]
+    return [it for it in cluster.health.problems if it.check not in known]
 
 
 def runs_without_quorum(nodes: Sequence[NodeView]) -> str:
@@ -150,9 +145,6 @@ def _problem_title(cluster: ClusterFacts, worst: HealthCheck) -> str:
     is_open_problem = any(worst.check == it.check.check for it in cluster.problems)
     if is_open_problem and worst.verdict != "bad":
         return cluster.problems_title
-    if worst.check == "jobs":  # from an older release
-        jobs = len(cluster.troubled_jobs)
-        return f"{plural(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
     return "Needs attention"
 
 
@@ -479,8 +471,6 @@ def _stranded(cluster: ClusterFacts) -> Iterator[HealthCheck]:
 
 def _delay(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     delay = cluster.delay
-    if not delay.window_minutes:  # an older release does not report it
-        return
     window = f"the last {delay.window_minutes} minutes"
     if not delay.minutes:
         yield HealthCheck("delay", "ok", f"the cluster has delayed no scheduled run in {window}")

@@ -1,8 +1,8 @@
 """A job definition as responses contain it.
 
 These structs repeat the fields of `JobSpec` without its constraints, so a client can read the values
-of a newer release. Only the fields added after release 0.1.0 have defaults: responses omit them
-unless they are set, because clients of that release reject a job with an unknown field.
+of a newer release. Responses omit the fields that have defaults here unless they are set, because a
+client of the previous release may reject a job with a field that it does not know.
 """
 
 import msgspec

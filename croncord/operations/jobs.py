@@ -281,7 +281,7 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Only in the response to a save: why the script cannot work, which alerts are not sent, and which
     jobs are no longer autonomous. Omitted if there are none."""
     schedule_summary: ScheduleSummary | None = None
-    """Only in the response to a save, from feature level 7 on. Omitted without a schedule."""
+    """Only in the response to a save. Omitted without a schedule."""
     pause_note: str = ""
     """Why the job is paused. Omitted without a note."""
     paused_until: Time | None = None
@@ -308,7 +308,7 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
 
     @property
     def open_failures(self) -> int:
-        # Not a field: older CLIs take an unknown field for a part of the definition.
+        # Not a field: the CLI of 0.7.0 takes an unknown field for a part of the definition.
         return self.last_run.open_failures if self.last_run else 0
 
 
@@ -403,8 +403,8 @@ class ScriptReport(View, frozen=True, kw_only=True):
     lines: int
     line_ends: str
     findings: list[Finding]
-    syntax_checked: bool | None
-    """False if the node cannot check this script's syntax. Absent before release 0.5.0."""
+    syntax_checked: bool
+    """False if the node cannot check this script's syntax."""
 
 
 class WrongField(View, frozen=True, kw_only=True):
@@ -444,8 +444,8 @@ class Report(View, frozen=True, kw_only=True):
     matching_nodes: list[str]
     placement: str
     """For example `3 of 5 nodes match now`. Empty if the target is invalid."""
-    node_warnings: list[str] | None
-    """Those `warnings` that say why the nodes would not run the job. Absent before release 0.5.0."""
+    node_warnings: list[str]
+    """Those `warnings` that say why the nodes would not run the job."""
     ticks: TickChanges | None
     """Scheduled times that saving adds or removes. Null if the timing is invalid."""
 
@@ -673,7 +673,6 @@ PAUSE_JOB = Operation(
     JobAnswer,
     "Pause a job. Until it is resumed, pending runs are held and due times skipped",
     role="operator",
-    had_no_body=True,
     is_idempotent=True,
 )
 RESUME_JOB = Operation(

@@ -136,7 +136,7 @@ class NodeView(View, frozen=True, kw_only=True):
     backup_at: Time | None = None
     """When it took its newest automatic backup; null if it has reported none."""
     keeps_backups: bool | None = None
-    """Whether its automatic backups are turned on; null for a worker or an older release."""
+    """Whether its automatic backups are turned on; null for a worker."""
     log_level: str | None
     """The daemon log level override; null if the configured log level applies."""
     log_level_until: Time | None

@@ -13,12 +13,6 @@ from croncord.operations.failures import FailureReport, FailureRerunBody, Failur
 _WORK_CHARACTERS: Final = 60
 
 
-EFFECT_UNTIL_UPGRADE: Final = (
-    "Until all nodes run 0.7.0, an acknowledged failure leaves the list at the job's next success, "
-    "or 24 hours after the job last failed."
-)
-
-
 class ProblemsQuery(ReadInput, frozen=True, kw_only=True):
     kind: tuple[str, ...] = ()
     """Problems of any of these kinds, such as `late`."""
@@ -150,7 +144,7 @@ class ChangedProblems(View, frozen=True, kw_only=True):
         return named([*dict.fromkeys(it.name for it in self.problems)])
 
     def effect(self, time_text: Callable[[str], str]) -> str:
-        """Say what an acknowledgment has done. Empty for a node of release 0.6.0."""
+        """Say what an acknowledgment has done. Empty if it has changed nothing."""
         if not self.problems:
             return ""
         it = max(self.problems, key=lambda it: it.failures)
@@ -215,7 +209,7 @@ async def rerun_job(
 ) -> tuple[FailureReport, int]:
     """Rerun a job's failures, acknowledged or not, and count the given-up ones that are left out.
 
-    `listed` has the job's problems. It needs only operations that release 0.6.0 has.
+    `listed` has the job's problems.
     """
     reports = [await rerun(FailureRerunBody(job=job))]
     had_unacknowledged = bool(reports[0].results)

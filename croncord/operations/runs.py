@@ -351,7 +351,7 @@ class RunView(View, frozen=True, kw_only=True):
     error: str
     """One line that explains why the attempt failed or timed out, with secrets masked."""
     execution: ExecutionView | None
-    """Set when the attempt ends. Null for attempts from before feature level 5."""
+    """Set when the attempt ends. A stored attempt can lack it."""
     waits_for: str
     """Why a queued run has not started. Set only when a single run is requested."""
     node_warning: str = ""

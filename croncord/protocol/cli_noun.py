@@ -16,8 +16,4 @@ class Noun(NamedTuple):
 
     module: str
     about: str
-    old_name: str = ""
-    """A hidden alias; the module adds it with `add_alias`."""
     extensions: tuple[Extension, ...] = ()
-    is_replaced: bool = False
-    """Another command has taken its place. It still works, but is not listed or suggested."""

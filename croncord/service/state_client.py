@@ -182,9 +182,8 @@ class StateClient:
         return status.leader if status.has_quorum or status.leader != status.name else None
 
     def admin_token_of(self, by: str) -> str:
-        """Return this node's name if `by` is its local admin token (feature level 4 and up)."""
-        is_named = by == ADMIN_TOKEN_ACTOR
-        return self.replica.status().name if is_named else ""
+        """Return this node's name if `by` is its local admin token."""
+        return self.replica.status().name if by == ADMIN_TOKEN_ACTOR else ""
 
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
         """Return up-to-date state, or the local copy if there is no leader.

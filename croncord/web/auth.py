@@ -125,8 +125,7 @@ async def check_csrf(request: web.Request) -> None:
 def page_token(request: web.Request, reader: Caller | None) -> str:
     """Return the CSRF token to put into a page. It is the same throughout one response.
 
-    It is not masked while members of an earlier release, which would reject that, may receive the
-    form. A caller without a session has no token, or a placeholder that is returned as it is.
+    A caller without a session has no token, or a placeholder that is returned as it is.
     """
     if reader is None:
         return ""

@@ -32,7 +32,7 @@ Parser = argparse.ArgumentParser
 
 INTRODUCTION: Final = """
 This page lists every command of `croncord`. In the terminal, `--help` shows the common options of a command, and
-`--help-all` shows all of them. `crontab import` is an earlier name of `import cron`. For a first tour, see [Command line](../automate/cli.md).
+`--help-all` shows all of them. For a first tour, see [Command line](../automate/cli.md).
 """
 CONNECTION: Final = """
 Every command that contacts a node takes these options, before or after its name. A command whose usage shows `--json`

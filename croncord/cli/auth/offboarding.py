@@ -4,7 +4,6 @@ from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.client.http import Transport
 from croncord.client.typed import I
-from croncord.errors import NotFound
 from croncord.operations import Operation
 from croncord.operations.auth import LIST_CREDENTIALS, CreatorQuery
 
@@ -13,12 +12,7 @@ async def remove_creator(
     client: Transport, removal: Operation[I, None], ref: I, creator: str
 ) -> None:
     """Read the list before the removal, because the caller may be revoking their own token."""
-    try:
-        created = await client.call(LIST_CREDENTIALS, CreatorQuery(created_by=creator))
-    except NotFound:  # a node before 0.4
-        created = None
+    created = await client.call(LIST_CREDENTIALS, CreatorQuery(created_by=creator))
     await client.call(removal, ref)
-    if created is None:
-        return
     for heading, names in created.value.summary(creator):
         note(f"{heading}: {', '.join(map(fmt.cell, names))}.")

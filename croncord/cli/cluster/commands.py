@@ -47,7 +47,6 @@ from croncord.operations.cluster import (
 from croncord.operations.health_checks import (
     counted,
     has_leader,
-    health_of,
     runs_without_quorum,
     voters_in,
 )
@@ -192,7 +191,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 async def show_status(client: Transport, args: argparse.Namespace) -> int:
     reply = await client.call(GET_CLUSTER, ReadInput())
     cluster = reply.value
-    health = health_of(reply.value)
+    health = reply.value.health
     if args.json:
         print_json(reply.json)
     else:
@@ -249,8 +248,6 @@ def print_catch_up(jobs: list[CatchUp]) -> None:
 
 def describe_level(level: LevelView) -> str:
     """Describe the cluster feature level and what keeps it below the newest."""
-    if not level.agreed:  # an older release does not report it
-        return fmt.cell(None)
     if level.agreed == level.newest:
         return str(level.agreed)
     below = [f"{fmt.cell(node.name)} ({fmt.cell(node.version)})" for node in level.nodes_below]

@@ -4,8 +4,6 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any, get_args
 
-import msgspec
-
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
@@ -154,19 +152,7 @@ async def create_join_token(client: Transport, args: argparse.Namespace) -> None
         reusable=args.reusable,
         ephemeral_seconds=args.ephemeral or 0,
     )
-    try:
-        reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
-    except Invalid as error:
-        if not any(it.field == "keeps_role" for it in error.errors):
-            raise
-        note("warning: this node's release does not keep the role and user of a replaced node.")
-        body = msgspec.structs.replace(body, keeps_role=None)
-        reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
-    if "settings" not in reply.json and not args.json and (args.settings or args.format == "join"):
-        raise Conflict(
-            "this node's release does not provide the settings for joining",
-            hint="Upgrade the node, or run this command without --settings and --format.",
-        )
+    reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
     print_reply(args, reply, lambda token: _print_created(token, args))
 
 
@@ -191,8 +177,7 @@ def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
     note(
         f"Valid for {nodes}{matching} until {token.expires_at}. The token will not be shown again."
     )
-    if token.id:  # since 0.4
-        note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token.id)}")
+    note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token.id)}")
     if token.replaces:
         note(fmt.printable(token.replaces.summary(token)))
     note(_next_step(token, instructions))
@@ -218,11 +203,6 @@ def _next_step(token: JoinTokenAnswer, instructions: str) -> str:
 def _instructions(token: JoinTokenAnswer, args: argparse.Namespace) -> str:
     if args.settings:
         return token.settings
-    if args.format == "join" and not token.join_command:
-        raise Conflict(
-            "this node runs a release before 0.4, which does not support `croncord join`",
-            hint="Upgrade the cluster, or use --settings.",
-        )
     prints_join = args.format == "join" if args.format else token.pins_ca
     return token.join_command if prints_join and token.join_command else token.command
 

@@ -168,14 +168,12 @@ async def _wait_until_idle(client: Transport, names: set[str]) -> None:
             reply = await client.call(
                 LIST_NODES, NodesQuery(), retry_unreachable_seconds=OUTAGE_SECONDS
             )
-            busy = [
-                node for node in reply.value.items if node.name in names and _active_run_count(node)
-            ]
+            busy = [node for node in reply.value.items if node.name in names and node.open_runs]
             idle_polls = 0 if busy else idle_polls + 1
             if idle_polls == 2:
                 break
             if busy:
-                runs = fmt.plural(sum(map(_active_run_count, busy)), "run")
+                runs = fmt.plural(sum(node.open_runs for node in busy), "run")
                 text = f"for {runs} on {_named(busy)}"
                 if not is_announced:
                     note(f"Waiting {text}.")
@@ -183,11 +181,6 @@ async def _wait_until_idle(client: Transport, names: set[str]) -> None:
                 progress.tell(1 - len(busy) / len(names), text)
             await asyncio.sleep(_PAUSE_SECONDS)
     note("Drain complete: no active runs remain.")
-
-
-def _active_run_count(node: NodeView) -> int:
-    """Return the node's active run count. Release 0.1.0 reports only running runs."""
-    return node.open_runs or node.running_runs
 
 
 def _named(nodes: Sequence[NodeView]) -> str:

@@ -279,9 +279,7 @@ async def leave_cluster(client: Transport, args: argparse.Namespace) -> None:
 async def remove_node(client: Transport, args: argparse.Namespace) -> None:
     """Remove a node, and print the secrets that it has received."""
     report = None
-    with contextlib.suppress(
-        NotFound
-    ):  # an older release, or an unknown name, which the removal reports
+    with contextlib.suppress(NotFound):  # the removal reports an unknown name
         report = await client.call(LIST_NODE_SECRETS, NodeRef(name=args.node))
     token = report.value.join_token if report and args.revoke_token else None
     # Do not re-read a member's list: it is complete, and the member may be the connected node.

@@ -15,7 +15,7 @@ _ADVICE: Final = "Backups need a quorum and a writable backup_dir. See `croncord
 
 
 def backup_checks(nodes: Sequence[NodeView], now: datetime) -> list[HealthCheck]:
-    """Return the age of the newest reachable backup; empty for a release without automatic ones.
+    """Return the age of the newest reachable backup.
 
     It warns if backups are turned on and there is none five minutes after the start.
     """

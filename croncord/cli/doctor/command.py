@@ -23,12 +23,12 @@ from croncord.clock import SystemClock
 from croncord.config.data_files import REMOVED
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck, named
-from croncord.errors import CronCordError, NotFound
+from croncord.errors import CronCordError
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import Input, ReadInput
 from croncord.operations.check_table import LASTING
 from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
-from croncord.operations.health_checks import advice_while_listed, health_of
+from croncord.operations.health_checks import advice_while_listed
 from croncord.operations.nodes import NodeView, return_command
 from croncord.text.manual import check_link, installed_file
 from croncord.text.os_errors import os_error_text
@@ -82,10 +82,10 @@ async def _checks(
         cluster = (await client.call(GET_CLUSTER, ReadInput())).value
         detailed = [it for check in feature_checks for it in await check(client)]
         detailed += await _job_checks(client)
-        consistency = await _consistency_checks(client)
+        consistency = (await client.call(GET_CONSISTENCY, Input())).value.items
         return [
             *found,
-            *_not_repeated(health_of(cluster).checks, [*consistency, *detailed]),
+            *_not_repeated(cluster.health.checks, [*consistency, *detailed]),
             *backup_checks(cluster.nodes, SystemClock().now()),
             *_limit_checks(cluster.nodes),
             *consistency,
@@ -127,18 +127,9 @@ def _limit_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
         yield HealthCheck("limits", "ok", f"{named(affected)}: {text}")
 
 
-async def _consistency_checks(client: Transport) -> list[HealthCheck]:
-    try:
-        return (await client.call(GET_CONSISTENCY, Input())).value.items
-    except NotFound:  # a node of an older release
-        return []
-
-
 async def _job_checks(client: Transport) -> list[HealthCheck]:
     try:
         return (await client.call(GET_JOB_CHECKS, ReadInput(stale="allow"))).value.items
-    except NotFound:  # a node of an older release
-        return []
     except CronCordError as error:
         message = f"could not check the jobs: {error.message}"
         return [HealthCheck("job targets", "warning", message, error.hint)]

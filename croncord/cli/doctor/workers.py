@@ -18,7 +18,7 @@ _KEYS: Final = "worker keys"
 
 
 async def worker_checks(client: Transport, cluster: ClusterView) -> list[HealthCheck]:
-    """Check the workers in a `GET /cluster` response; empty for an older release."""
+    """Check the workers in a `GET /cluster` response; empty if the node does not answer."""
     try:
         policy = (await client.call(GET_NODE_KEYS, ReadInput(stale="allow"))).value
     except CronCordError:

@@ -27,7 +27,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.input_fields import merge_job_patch
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
-from croncord.errors import ConfigError, Forbidden, Invalid, NotFound, TooLarge, Unreachable
+from croncord.errors import ConfigError, Forbidden, Invalid, TooLarge, Unreachable
 from croncord.operations import Json
 from croncord.operations import bulk_edit as ops
 from croncord.operations.job_plans import JOBS_MAX
@@ -93,14 +93,14 @@ class _Edit:
         """Mark the jobs that the node rejects, and return whether one request can save them all."""
         try:
             report = await self._send(self._items, dry_run=True)
-        except (Forbidden, NotFound, Invalid, TooLarge) as error:
+        except (Forbidden, Invalid, TooLarge) as error:
+            if isinstance(error, Invalid) and len(self._items) <= JOBS_MAX:
+                raise
             verdicts = await check_changes(self._client, self._specs, override=self._override)
             take_verdicts(self._items, verdicts)
             # A read-only token can do a dry run, but it will save nothing.
             if len(self._items) > 1 and not isinstance(error, Forbidden):
-                is_large = isinstance(error, TooLarge) or len(self._items) > JOBS_MAX
-                cause = "the request is too large" if is_large else "the node runs an older release"
-                note(f"note: {not_atomic(cause)}")
+                note(f"note: {not_atomic('the request is too large')}")
             return False
         verdicts = {
             item.name: Verdict(it.error or "", it.status, it.warnings, it.schedule_summary)

@@ -1,21 +1,18 @@
 """List options of `job edit` (`--add-*`, `--remove-*`), and the summary of an edit."""
 
 import argparse
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.cli import format as fmt
 from croncord.cli.jobs.options import set_field
-from croncord.cli.output import note
 from croncord.cli.parser import entries
 from croncord.client.http import Transport
 from croncord.domain.jobs.field_table import ARGUMENT_LISTS, FIELDS, JobField, Kind, value_of
 from croncord.domain.jobs.field_text import command_text, wait_condition_text
 from croncord.domain.notifications.inherited import CHANNELS, EVENTS, INHERITED, changed_list
-from croncord.domain.notifications.model import DEFAULT_KINDS, NotifySettings, Route
-from croncord.errors import FieldError, Forbidden, Invalid, NotFound
-from croncord.operations import Operation, ReadInput, View
+from croncord.errors import FieldError, Invalid
 from croncord.operations import jobs as ops
 from croncord.text.parsing import text_lines
 
@@ -30,16 +27,6 @@ _HELP: Final = MappingProxyType(
         CHANNELS: ("a channel", "those that the job notifies now"),
     }
 )
-
-
-class _Settings(View, frozen=True, kw_only=True):
-    on: list[str]
-    channels: tuple[str, ...]
-    routes: tuple[Route, ...] = ()
-
-
-_GET_SETTINGS: Final = Operation("GET /api/v1/notifications/settings", ReadInput, _Settings, "")
-"""The part of the notification feature's operation that is needed here."""
 
 
 def add_list_options(parser: argparse.ArgumentParser) -> None:
@@ -82,42 +69,10 @@ async def inherited_lists(
     if not (changed or any(getattr(args, name) for name in INHERITED)):
         return {it["id"]: {} for it in jobs}
     query = ops.NotifyDefaultsQuery(job=jobs[0]["id"] if len(jobs) == 1 else "")
-    try:
-        found = (await client.call(ops.GET_NOTIFY_DEFAULTS, query)).value
-    except NotFound:
-        found = await _from_earlier_release(client, jobs, changed)
+    found = (await client.call(ops.GET_NOTIFY_DEFAULTS, query)).value
     return {
         it["id"]: {EVENTS: found.events, CHANNELS: found.channels.get(it["id"], ())} for it in jobs
     }
-
-
-async def _from_earlier_release(
-    client: Transport, jobs: Sequence[Job], changed: Collection[str]
-) -> ops.NotifyDefaults:
-    from croncord.domain.notifications import routing  # noqa: PLC0415  # slow to import
-
-    try:
-        view = (await client.call(_GET_SETTINGS, ReadInput())).value
-    except Forbidden:
-        _note_assumptions(jobs, changed)
-        return ops.NotifyDefaults(events=list(DEFAULT_KINDS), channels={})
-    settings = NotifySettings(channels=view.channels, routes=view.routes)
-    channels = {
-        it["id"]: list(routing.inherited_channels(it["name"], it["tags"], settings)) for it in jobs
-    }
-    return ops.NotifyDefaults(events=view.on, channels=channels)
-
-
-def _note_assumptions(jobs: Sequence[Job], changed: Collection[str]) -> None:
-    hidden = "note: the node runs an older release, which shows {} only to admins."
-    if EVENTS in changed and not all(value_of(it, EVENTS) for it in jobs):
-        assumed = ", ".join(DEFAULT_KINDS)
-        note(f"{hidden.format(INHERITED[EVENTS])} This command assumes that they are {assumed}.")
-    if CHANNELS in changed:
-        note(
-            f"{hidden.format(INHERITED[CHANNELS])} A job's first channel of its own replaces them, "
-            "and removing its last one brings them back."
-        )
 
 
 def apply_list_changes(

@@ -30,7 +30,7 @@ _GET_SOURCE = Operation("GET /api/v1/sources/{source}", _SourceName, _SourceFile
 async def excluded_patterns(client: Transport, source: str) -> list[str]:
     try:
         return (await client.call(_GET_SOURCE, _SourceName(source=source))).value.exclude
-    except (Forbidden, NotFound):  # a release without patterns, or else the plan reports the cause
+    except (Forbidden, NotFound):  # the plan reports the cause
         return []
 
 

@@ -12,7 +12,7 @@ from croncord.client.typed import Reply
 from croncord.domain.fields import write_sparse
 from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.model import JobSpec, join_names
-from croncord.errors import CronCordError, NotFound, TooLarge
+from croncord.errors import CronCordError, TooLarge
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.text.format import plural
@@ -48,9 +48,8 @@ async def check_changes(
         report = (
             await client.call(ops.CHECK_JOBS, ops.ChangesCheck(body=body, override=override))
         ).value
-    except (NotFound, TooLarge) as error:
-        cause = "the node runs an older release" if isinstance(error, NotFound) else error.message
-        note(f"note: the jobs were not checked against the cluster: {cause}")
+    except TooLarge as error:
+        note(f"note: the jobs were not checked against the cluster: {error.message}")
         return {}
     if not report.complete:
         note("note: permissions, secrets and channels were not checked: you cannot edit jobs")
@@ -87,7 +86,7 @@ async def warnings_of(client: Transport, job_id: str) -> list[str]:
 
 
 async def remarks_of(client: Transport, job_id: str) -> ops.JobWarningList:
-    """Ignore errors: older nodes have no warnings, and a saved change must not look failed."""
+    """Ignore errors: a saved change must not look failed."""
     try:
         return (await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))).value
     except CronCordError:

@@ -166,7 +166,7 @@ async def _double_runs(client: Transport, jobs: Sequence[str]) -> dict[str, str]
     check = ops.ChangesCheck(body=ops.JobChanges(unchanged=tuple(jobs)))
     try:
         report = (await client.call(ops.CHECK_JOBS, check)).value
-    except CronCordError:  # an older node, or one that is busy with other checks
+    except CronCordError:  # the node is busy with other checks
         return {job: await _double_run(client, job) for job in jobs}
     return {it.job: _double_run_in(it.warnings) for it in report.items}
 

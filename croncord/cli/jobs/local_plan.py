@@ -1,4 +1,4 @@
-"""A plan that the CLI computes itself: for older nodes, read-only tokens and very large files."""
+"""A plan that the CLI computes itself: for read-only tokens and very large files."""
 
 import dataclasses
 from typing import Any

@@ -20,7 +20,7 @@ def source_cell(job: JobAnswer) -> str:
     managed = job.managed_by
     if managed is None:
         return fmt.cell(None)
-    if managed.source_state in ("synced", ""):  # older nodes do not report it
+    if managed.source_state == "synced":
         return fmt.cell(f"{managed.source} ({managed.state})")
     own = "" if managed.state == "synced" else f"{managed.state}, "
     return fmt.cell(f"{managed.source} ({own}source {managed.source_state})")

@@ -157,7 +157,7 @@ async def _other_jobs(client: Transport, local: LocalFiles) -> tuple[list[str], 
         if file := elsewhere.get(job["name"]):
             text = f"Not deleting {job['name']}: it is defined in {file}, a file that is not being applied."
             note(printable(text))
-        # The node checks the last two as well, but not before 0.5, and not in a local plan.
+        # The node checks the last two as well, but a local plan does not.
         if file or job.get("managed_by") or not may_edit(me, job):
             kept.append(job["name"])
         else:

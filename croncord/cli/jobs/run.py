@@ -20,7 +20,6 @@ from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import report_workflow
 from croncord.client.http import Transport
 from croncord.client.waiting import (
-    outcome_of,
     wait_for_all_nodes,
     wait_until_ended,
     with_start_decided,
@@ -231,7 +230,7 @@ async def run_job(client: Transport, args: argparse.Namespace) -> int:
 async def _follow_all_nodes(client: Transport, run: RunView) -> None:
     """Print the logs of a run, and then those of the job's other nodes, one node at a time."""
     await follow_run(client, run.id, run.attempt)
-    outcome = await outcome_of(client, (await wait_until_ended(client, run.id)).value)
+    outcome = (await wait_until_ended(client, run.id)).value.outcome
     for other in outcome.runs:
         if other.id != run.id:
             share = f"for {fmt.cell(other.item)}" if other.item else f"on {fmt.cell(other.node)}"

@@ -28,7 +28,7 @@ async def plan_to_apply(
     """Return the plan, and whether it can be applied as one change."""
     try:
         plan = (await client.call(plans.PLAN_JOBS, request)).value
-    except (NotFound, Forbidden, TooLarge):
+    except (Forbidden, TooLarge):
         plan = await local_plan(client, files, request)
     if cause := _why_not_atomic(plan):
         plan = _job_by_job(plan, cause)

@@ -6,7 +6,7 @@ from typing import Any
 
 from croncord.cli.jobs.checks import get_job
 from croncord.client.http import Transport
-from croncord.errors import ConfigError, Invalid, NotFound
+from croncord.errors import ConfigError, NotFound
 from croncord.operations import jobs as ops
 
 Job = dict[str, Any]
@@ -58,13 +58,7 @@ async def listed_jobs(
 ) -> list[Job]:
     """Return the jobs that have all the tags, sorted by name."""
     query = ops.JobsQuery(tag=tuple(tags), scripts=scripts)
-    try:
-        return list((await client.call_all(ops.LIST_JOBS, query)).json)
-    except Invalid:
-        if not scripts:
-            raise
-    # Nodes of earlier releases do not list scripts.
-    return await _named_jobs(client, [job["name"] for job in await listed_jobs(client, tags)])
+    return list((await client.call_all(ops.LIST_JOBS, query)).json)
 
 
 async def _named_jobs(client: Transport, names: Sequence[str]) -> list[Job]:

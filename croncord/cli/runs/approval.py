@@ -6,7 +6,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import ask, can_ask, echo, note
-from croncord.cli.parser import Verbs, add_alias, add_verb
+from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
 from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.operations.runs import (
@@ -45,7 +45,6 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
         metavar="TEXT",
         help="reason for the rejection, saved in the run record",
     )
-    add_alias(verbs, "refuse", of="reject")
 
 
 def print_inputs(run: RunView) -> None:

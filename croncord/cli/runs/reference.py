@@ -12,7 +12,6 @@ from croncord.cli.calling import Call, connected
 from croncord.cli.output import note
 from croncord.cli.parser import Handler
 from croncord.client.http import Transport
-from croncord.client.waiting import outcome_of
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Conflict, NotFound
@@ -164,7 +163,7 @@ async def _choose(client: Transport, job: _Job, which: Which) -> str | None:
     if not executed:
         return None
     newest = (await client.call(GET_RUN, RunQuery(run=executed[0].id))).value
-    worst = (await outcome_of(client, newest)).run
+    worst = newest.outcome.run
     started = (await client.call(GET_RUN, RunQuery(run=worst))).value.started_at
     return worst if started else newest.id
 
@@ -196,13 +195,9 @@ async def _deleted_job(client: Transport, ref: str) -> _Job | None:
 async def _runs(
     client: Transport, job: str, states: Iterable[RunState], *, at_most: int | None = None
 ) -> list[RunView]:
-    """Return the runs, newest first. Nodes before 0.4 accept only one state per request."""
-    found: dict[str, RunView] = {}
-    for state in sorted(states):  # pending before running, to see a run that starts meanwhile
-        query = RunsQuery(job=job, state=(state.value,))
-        reply = await client.call_all(LIST_RUNS, query, at_most=at_most)
-        found |= {run.id: run for run in reply.value}
-    return sorted(found.values(), key=lambda run: run.id, reverse=True)[:at_most]
+    """Return the runs, newest first."""
+    query = RunsQuery(job=job, state=tuple(it.value for it in sorted(states)))
+    return list((await client.call_all(LIST_RUNS, query, at_most=at_most)).value)
 
 
 def _describe(run: RunView) -> str:

@@ -27,11 +27,8 @@ async def wait_for_workflow(
             flow = reply.value
             if note_steps and (flow.state == "running" or before is not None):
                 before = _note_changes(flow, before or {})
-            if flow.state == "running":
-                continue
-            if "outcome" in reply.json:
+            if flow.state != "running":
                 return reply
-            return Reply(reply.json | _outcome_of_older_server(flow), FlowView)
     raise AssertionError("watch never ends")
 
 
@@ -40,24 +37,6 @@ def _note_changes(flow: FlowView, before: dict[str, str]) -> dict[str, str]:
         if step.state != before.get(step.job_id, "waiting"):
             note(f"{fmt.cell(step.job)}: {step.state.replace('_', ' ')}")
     return {step.job_id: step.state for step in flow.parts}
-
-
-def _outcome_of_older_server(flow: FlowView) -> dict[str, str]:
-    """Derive the outcome: before 0.4, `succeeded` means only that no step failed."""
-    unneeded: set[str] = set()
-    for step in flow.parts:
-        follows_unneeded = not step.runs and step.after and unneeded.issuperset(step.after)
-        if step.text.startswith("only runs if") or follows_unneeded:
-            unneeded.add(step.job)
-    needed = [step for step in flow.parts if step.job not in unneeded]
-    done = sum(step.state == "succeeded" for step in needed)
-    outcome = "succeeded" if done == len(needed) else "incomplete"
-    if flow.state == "failed" and outcome != "succeeded":
-        outcome = "failed"
-    return {
-        "outcome": outcome,
-        "summary": f"{done} of {fmt.plural(len(needed), 'step')} succeeded",
-    }
 
 
 async def report_workflow(

@@ -2,4 +2,4 @@
 
 from croncord.protocol.cli_noun import Extension
 
-VERBS = {"run": Extension("croncord.features.artifacts.cli", ("artifacts", "files"))}
+VERBS = {"run": Extension("croncord.features.artifacts.cli", ("artifacts",))}

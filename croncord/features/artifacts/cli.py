@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from croncord.cli import format as fmt
 from croncord.cli.output import Column, echo, note, print_json, print_table
-from croncord.cli.parser import Verbs, add_alias, add_verb, whole_number
+from croncord.cli.parser import Verbs, add_verb, whole_number
 from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.client.http import Transport
 from croncord.errors import ConfigError, NotFound, Unreachable
@@ -44,7 +44,6 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     files.add_argument(
         "--attempt", type=whole_number, metavar="N", help="attempt number; default: the latest"
     )
-    add_alias(verbs, "files", of="artifacts")
 
 
 async def show_files(client: Transport, args: argparse.Namespace) -> None:

@@ -45,7 +45,7 @@ class ChainView(View, frozen=True, kw_only=True):
 class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
     """An audit log entry. `outcome` is `done`, or the reason why the change was rejected.
 
-    `chain` is null for entries from before feature level 4, and for callers that are not admins.
+    `chain` is null for entries from before the hash chain, and for callers that are not admins.
     """
 
     index: int

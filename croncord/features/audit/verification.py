@@ -23,15 +23,11 @@ class AuditVerifier:
         self._one_at_a_time = asyncio.Lock()
 
     async def verify(self, caller: Caller, anchors: Sequence[Anchor]) -> Verification:
-        """Verify all members. Raises Forbidden, and Conflict below feature level 4."""
+        """Verify all members. Raises Forbidden, and Conflict without a hash chain."""
         caller.require("admin")
         state = await self._state_client.read()
         if state.audit_head is None:
-            raise Conflict(
-                "the audit log has no hash chain yet: it starts at cluster feature level 4, and the "
-                f"cluster is at feature level {state.level}",
-                hint="Run `croncord cluster status` to see what the upgrade is waiting for.",
-            )
+            raise Conflict("the audit log has no hash chain yet")
         # As an anchor for the others, this head exposes a member with a consistently rewritten chain.
         head = Anchor(state.audit_head.sequence, state.audit_head.hash)
         reports: dict[str, Awaitable[ChainReport]] = {self._name: self._verify_here(anchors)}

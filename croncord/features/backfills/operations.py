@@ -49,7 +49,7 @@ class BackfillView(View, frozen=True, kw_only=True):
     state: str = ""
     """`running`, `succeeded`, `failed`, or `incomplete` if runs were canceled.
 
-    This field and the following ones are omitted for a backfill from before feature level 5.
+    This field and the following ones are omitted if the backfill's stored record lacks them.
     """
     succeeded: int = 0
     failed: int = 0

@@ -15,7 +15,6 @@ from croncord.cli.jobs.bulk import (
     add_bulk_options,
     confirm_bulk,
     is_bulk,
-    perform_bulk,
     print_results,
     take_verdicts,
 )
@@ -25,13 +24,12 @@ from croncord.cli.jobs.selection import listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, note
 from croncord.cli.parser import Verbs, add_alias, add_verb
 from croncord.client.http import Transport
-from croncord.errors import CronCordError, OutcomeUnknown, Unsupported
+from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.features.deleted_jobs import operations as ops
 from croncord.jobfiles.plan import JobChange, in_saving_order
 from croncord.operations import STOP_THE_HOST
-from croncord.operations.jobs import DELETE_JOB, STOP_THE_SERVICE, JobDeletion
+from croncord.operations.jobs import STOP_THE_SERVICE
 
-_OLD_NODE: Final = "The deletion cannot be undone, because the node runs an older release."
 _PURGED: Final = "The deletion cannot be undone, because of --purge."
 
 
@@ -63,20 +61,17 @@ async def _delete_one(client: Transport, args: argparse.Namespace) -> int:
     body = ops.DeletionBody(jobs=(name,), kill=args.kill)
     if not args.yes and can_ask():
         preview = await _call(client, args, replace(body, dry_run=True))
-        note_warnings(preview.items[0].warnings if preview else (), name)
+        note_warnings(preview.items[0].warnings, name)
         note(_undo_text(args, preview))
         if not ask(f"Delete {fmt.cell(name)}?"):
             note("Nothing was changed.")
             return 1
     result = await _call(client, args, body)
-    if result is None:
-        await client.call(DELETE_JOB, JobDeletion(job=name, kill=args.kill, override=args.override))
     print_done(args, f"Deleted {fmt.cell(name)}.", job=name, state="deleted")
     quoted = fmt.printable(shlex.quote(name))
-    if result is not None:
-        kill = f" To kill: croncord run kill {quoted} --all"
-        for job in result.items:
-            note_warnings(it + kill if it.endswith(ops.STILL_ACTIVE) else it for it in job.warnings)
+    kill = f" To kill: croncord run kill {quoted} --all"
+    for job in result.items:
+        note_warnings(it + kill if it.endswith(ops.STILL_ACTIVE) else it for it in job.warnings)
     await _finish(client, args, result, quoted)
     return 0
 
@@ -97,8 +92,6 @@ async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
         await _find_results(client, items, error)
         print_results(items, as_json=args.json)
         raise
-    if result is None:
-        return await _delete_each(client, args, items)
     for item in items:
         item.result = "deleted"
     print_results(items, as_json=args.json)
@@ -107,10 +100,8 @@ async def _delete_many(client: Transport, args: argparse.Namespace) -> int:
     return 0
 
 
-def _note_other_warnings(result: ops.DeletionResult | None) -> None:
+def _note_other_warnings(result: ops.DeletionResult) -> None:
     """Print the warnings except those about active runs, which the list of jobs shows."""
-    if result is None:
-        return
     for job in result.items:
         note_warnings((it for it in job.warnings if not it.endswith(ops.STILL_ACTIVE)), job.name)
 
@@ -130,24 +121,9 @@ async def _checked_items(client: Transport, args: argparse.Namespace) -> list[It
 
 async def _call(
     client: Transport, args: argparse.Namespace, body: ops.DeletionBody
-) -> ops.DeletionResult | None:
-    """Return None if the node runs a release without this operation."""
+) -> ops.DeletionResult:
     request = ops.DeletionRequest(body=body, override=args.override)
-    try:
-        return (await client.call(ops.DELETE_JOBS, request)).value
-    except Unsupported:
-        return None
-
-
-async def _delete_each(client: Transport, args: argparse.Namespace, items: Sequence[Item]) -> int:
-    async def perform(item: Item) -> str:
-        deletion = JobDeletion(job=item.job["id"], kill=args.kill, override=args.override)
-        await client.call(DELETE_JOB, deletion, if_match=item.job["version"])
-        return "deleted"
-
-    status = await perform_bulk(args, items, perform)
-    note(_OLD_NODE)
-    return status
+    return (await client.call(ops.DELETE_JOBS, request)).value
 
 
 async def _find_results(client: Transport, items: Sequence[Item], error: CronCordError) -> None:
@@ -163,10 +139,10 @@ async def _find_results(client: Transport, items: Sequence[Item], error: CronCor
 
 
 async def _finish(
-    client: Transport, args: argparse.Namespace, result: ops.DeletionResult | None, selector: str
+    client: Transport, args: argparse.Namespace, result: ops.DeletionResult, selector: str
 ) -> None:
     """Purge the deleted jobs, or print how to restore them."""
-    if result is None or result.deletion is None:
+    if result.deletion is None:
         note(_undo_text(args, result))
     elif args.purge:
         await _purge(client, result)
@@ -186,7 +162,5 @@ async def _purge(client: Transport, result: ops.DeletionResult) -> None:
         note(STOP_THE_HOST)
 
 
-def _undo_text(args: argparse.Namespace, result: ops.DeletionResult | None) -> str:
-    if result is None:
-        return _OLD_NODE
+def _undo_text(args: argparse.Namespace, result: ops.DeletionResult) -> str:
     return _PURGED if args.purge else result.undo

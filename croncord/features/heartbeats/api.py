@@ -1,8 +1,6 @@
 """Handlers for the ping URLs of external jobs."""
 
-import re
 from functools import partial
-from typing import Final
 
 from aiohttp import web
 
@@ -11,8 +9,6 @@ from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body, PingServi
 from croncord.web import auth
 from croncord.web.api.endpoint import Call, handles
 from croncord.web.bodies.incoming import BODY
-
-_RELEASED_EVENTS: Final = re.compile(r"start|success|failure|0*(1?\d?\d|2[0-4]\d|25[0-5])")
 
 
 @handles(ops.POST_PING)
@@ -37,21 +33,7 @@ async def _report(call: Call[ops.P], event: str) -> web.Response:
         rid=call.input.rid,
         read_body=partial(_read_end, request),
     )
-    headers = {"Ping-Body-Limit": str(BODY_BYTES_MAX)}
-    if _expects_no_content(request, event):
-        return web.Response(status=204, headers=headers)
-    return web.Response(text="OK", headers=headers)
-
-
-def _expects_no_content(request: web.Request, event: str) -> bool:
-    """Return whether earlier releases accepted the request, and responded with 204.
-
-    Healthchecks clients need 200.
-    For existing scripts, 204 remains for a POST without a query or trailing slash to the ping URL
-    itself, `/start`, `/success`, `/failure` or `/0` to `/255`.
-    """
-    is_plain = not any(request.query.values()) and not request.path.endswith("/")
-    return request.method == "POST" and is_plain and bool(_RELEASED_EVENTS.fullmatch(event))
+    return web.Response(text="OK", headers={"Ping-Body-Limit": str(BODY_BYTES_MAX)})
 
 
 async def _read_end(request: web.Request) -> Body:

@@ -31,8 +31,6 @@ def _post_and_get(
         route=f"POST {path}",
         summary=f"{summary}. The request body, of any type, becomes the run's log",
         body_schema=bytes,
-        status=204,
-        other_status=200,
     )
     return post, get
 

@@ -34,7 +34,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     verbs = add_noun(
         nouns, "import", "migrate jobs from crontabs, systemd timers, Cronicle or Dkron"
     )
-    add_cron(verbs, "cron")
+    add_cron(verbs)
     add_systemd(verbs)
     _add(
         verbs,

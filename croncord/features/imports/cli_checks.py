@@ -64,13 +64,9 @@ async def check_nodes(client: Transport, items: Iterable[ImportedJob]) -> None:
         if report is None:
             item.cannot_run = [failure]
         elif report.placement:
-            warnings = report.node_warnings or ()
-            item.cannot_run = node_notes(item.spec.target, report.matching_nodes, warnings)
-    if any(it.node_warnings is None for it in reports.values()):
-        note(
-            "note: this node's release cannot check the jobs' users; test the jobs with "
-            "`croncord job run` before you stop the old scheduler"
-        )
+            item.cannot_run = node_notes(
+                item.spec.target, report.matching_nodes, report.node_warnings
+            )
 
 
 def _probe(spec: JobSpec) -> Json:

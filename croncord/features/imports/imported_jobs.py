@@ -6,7 +6,7 @@ The CLI and the API convert a source and compare it with the cluster's jobs in t
 - timers in `systemd.sync.plan_timers`
 - an export in `read_found` and `compare`
 
-The CLI then saves the jobs with `ImportPlan`, which also works with older nodes, and the API with
+The CLI then saves the jobs with `ImportPlan`, and the API with
 `NodePlan`.
 """
 

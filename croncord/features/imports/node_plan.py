@@ -32,7 +32,6 @@ class NodePlan:
         self._caller = caller
         self._changes = changes
         self.refused: dict[str, str] = {}
-        self.notes: list[str] = []
 
     async def check(self) -> Planned:
         """Return the plan of the changes that the cluster accepts."""

@@ -71,7 +71,7 @@ class ImportPage:
             import_request = _import_request(
                 typed, post.getall("job", []) if then == "make" else None
             )
-            previewed = _previewed(post.get("versions")) if then == "make" else None
+            previewed = _previewed(post.get("versions", "")) if then == "make" else None
             found = await self._frame.services.get(ImportService).run(
                 caller, import_request, previewed
             )
@@ -137,10 +137,8 @@ def _import_request(typed: Mapping[str, Any], chosen: Sequence[object] | None) -
     return read_fields(ImportWish, {**fields, "jobs": chosen, "dry_run": chosen is None})
 
 
-def _previewed(field: object) -> dict[str, int] | None:
-    """Read the job versions of the preview. The form of an earlier release has none."""
-    if field is None:
-        return None
+def _previewed(field: object) -> dict[str, int]:
+    """Read the job versions of the preview."""
     try:
         return msgspec.json.decode(str(field).encode(errors="replace"), type=dict[str, int])
     except msgspec.DecodeError:

@@ -206,7 +206,7 @@ class ImportService:
         if previewed is not None:
             _require_as_previewed(items, request.jobs or (), previewed)
         notes = [_NOTES[kind]] if kind in _NOTES else []
-        notes += await self._plan_and_apply(caller, items, request, is_job_file=is_job_file)
+        await self._plan_and_apply(caller, items, request, is_job_file=is_job_file)
         shown = [self._view(item, request) async for item in paced(items)]
         if blocked := [it.job for it in shown if it.job and it.cannot_run]:
             advice = "" if is_job_file else f" {KEEP_OLD_SCHEDULER}"
@@ -246,8 +246,8 @@ class ImportService:
         request: ImportWish,
         *,
         is_job_file: bool,
-    ) -> list[str]:
-        """Record the result in each item, and return notes on the whole import."""
+    ) -> None:
+        """Record the result in each item."""
         # A rename is checked against all jobs of its file, including unchanged ones.
         entries = [it for it in items if it.is_change or (is_job_file and it.spec)]
         chosen = [it for it in entries if _is_chosen(it, request.jobs) or not it.is_change]
@@ -265,7 +265,6 @@ class ImportService:
             await _apply(plan, planned, chosen)
         for item in entries:
             _add_warnings(item, warnings.get(composed(item.name), []), is_job_file=is_job_file)
-        return plan.notes
 
     async def _plan(
         self, caller: Caller, items: Sequence[ImportedJob], rejected: Sequence[str]

@@ -4,14 +4,13 @@ import asyncio
 import os
 import sys
 from collections.abc import AsyncIterator
-from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 
 from croncord.client.connection import Connection
 from croncord.client.http import Transport
-from croncord.errors import CronCordError, NotFound, Unreachable
+from croncord.errors import CronCordError
 from croncord.features.mcp import protocol
 from croncord.features.mcp.protocol import Message, RequestId, RpcError
 from croncord.operations import Input, Json, Operation
@@ -32,7 +31,7 @@ async def run_bridge(connection: Connection) -> None:
     try:
         client = Transport(connection)
         async with asyncio.TaskGroup() as tasks:
-            bridge = _Bridge(client, connection, tasks)
+            bridge = _Bridge(client, tasks)
             async for line in _input_lines():
                 bridge.receive(line)
     except* BrokenPipeError:
@@ -42,9 +41,8 @@ async def run_bridge(connection: Connection) -> None:
 class _Bridge:
     """Forwards each request by itself, also those of a batch, so that each can fail over."""
 
-    def __init__(self, client: Transport, connection: Connection, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, client: Transport, tasks: asyncio.TaskGroup) -> None:
         self._client = client
-        self._connection = connection
         self._tasks = tasks
         self._pending: dict[RequestId, asyncio.Task[Json]] = {}
         self._slots = asyncio.Semaphore(_CONCURRENT_MAX)
@@ -86,7 +84,7 @@ class _Bridge:
     async def _answer(self, message: Message) -> Any:
         try:
             async with self._slots:
-                return await _forward(self._client, self._connection, message)
+                return await _forward(self._client, message)
         except RpcError as error:
             return error.response_to({"id": message.id})
         finally:
@@ -109,7 +107,7 @@ async def _write_responses(
         _write(responses if is_batched else responses[0])
 
 
-async def _forward(client: Transport, connection: Connection, message: Message) -> Any:
+async def _forward(client: Transport, message: Message) -> Any:
     """Return the response to a request. Raises RpcError."""
     if protocol.VERSION_KEY in message.meta:
         protocol.check_meta(message)
@@ -117,29 +115,12 @@ async def _forward(client: Transport, connection: Connection, message: Message) 
     params = {name: it for name, it in message.params.items() if name != "_meta"}
     request = _Forwarded(body=msgspec.structs.replace(message, params=params), failover=True)
     try:
-        try:
-            return (await client.call(_FORWARD, request)).json
-        except NotFound:
-            return await _call_upgraded_node(connection, request)
+        return (await client.call(_FORWARD, request)).json
     except CronCordError as error:
         if message.method == "tools/call":
             hint = error.hint or protocol.general_hint(error)
             return protocol.response(message, protocol.tool_error(error.message, hint))
         raise RpcError(protocol.INTERNAL_ERROR, f"{error.message}. {error.hint}".strip()) from None
-
-
-async def _call_upgraded_node(connection: Connection, request: _Forwarded) -> Any:
-    """Try each node: during a rolling upgrade, only some of them serve MCP."""
-    causes = []
-    for url in connection.urls:
-        client = Transport(replace(connection, urls=(url,)))
-        try:
-            return (await client.call(_FORWARD, request)).json
-        except NotFound:
-            causes.append(f"{url} does not serve MCP")
-        except Unreachable as error:
-            causes.append(error.message)
-    raise NotFound("; ".join(causes), hint="Upgrade the cluster, or check --url.")
 
 
 async def _input_lines() -> AsyncIterator[bytes]:

@@ -20,11 +20,10 @@ def run_key(services: Services, caller: Caller, job_id: str, key: str) -> RunKey
     scoped = "mcp#" + hashlib.sha256(f"{caller.name}\x00{key}".encode()).hexdigest()
     if f"{job_id}/{scoped}" in state.keys:
         return RunKey(scoped, is_known=True)
-    # Earlier releases stored the key as it was given.
+    # A stored key can also be as the token gave it.
     if run_id := state.keys.get(f"{job_id}/{key}"):
         is_own = _is_own_run(services, caller, run_id)
         return RunKey(key if is_own else scoped, is_known=is_own)
-    # During an upgrade, a retry can reach a node that looks only for the given key.
     return RunKey(scoped, is_known=False)
 
 

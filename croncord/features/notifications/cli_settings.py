@@ -90,13 +90,6 @@ def add_settings(verbs: Verbs[Any]) -> None:
         action=argparse.BooleanOptionalAction,
         help="alert the default channels when a node detects a loss of quorum",
     )
-    verb.add_argument(  # the option names of release 0.1.0
-        *("--no-quorum", "--no-no-quorum"),
-        dest="no_quorum",
-        action="store_false",
-        default=None,
-        help=argparse.SUPPRESS,
-    )
     verb.add_argument(
         "--link", metavar="URL", help="base URL of the web UI, for links in notifications"
     )

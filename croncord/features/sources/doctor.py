@@ -16,7 +16,7 @@ from croncord.operations import ReadInput
 async def _sources(client: Transport) -> list[HealthCheck]:
     try:
         sources = (await client.call(LIST_SOURCES, ReadInput(stale="allow"))).value.items
-    except CronCordError:  # no permission, an older release, or a problem that other checks report
+    except CronCordError:  # no permission or a problem that other checks report
         return []
     return [
         HealthCheck(

@@ -65,7 +65,7 @@ class SourceService:
         remote = new_remote(self._vault, body, old)
         spec = SourceSpec(**{field: getattr(body, field) for field in SourceSpec.__struct_fields__})
         exclude = body.exclude
-        if exclude is None:  # an older CLI sends back only the settings that it knows
+        if exclude is None:
             exclude = old.spec.exclude if old else ()
         check_patterns(exclude)
         spec = replace(

@@ -6,6 +6,5 @@ NOUNS = {
     "webhook": Noun(
         "croncord.features.webhooks.cli",
         "manage webhooks that start jobs, and ping URLs for heartbeat jobs",
-        old_name="address",
     )
 }

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_done
 from croncord.cli.node_url import require_node_url
 from croncord.cli.output import Column, echo, note, print_json, print_table
-from croncord.cli.parser import Nouns, add_alias, add_noun, add_verb
+from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import webhooks as ops
@@ -22,7 +22,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "webhook",
         "manage webhooks that start jobs, and ping URLs for heartbeat monitoring of external jobs",
     )
-    add_alias(nouns, "address", of="webhook")
     create = add_verb(
         verbs,
         "create",
@@ -83,7 +82,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     revoke.add_argument("job", metavar="JOB", help="job name")
     revoke.add_argument("webhook", metavar="NAME|ID", help="name or ID of the webhook or ping URL")
-    add_alias(verbs, "withdraw", of="revoke")
 
 
 async def create_webhook(client: Transport, args: argparse.Namespace) -> None:
@@ -100,7 +98,7 @@ async def create_webhook(client: Transport, args: argparse.Namespace) -> None:
         "branches": args.branch,
         "respect_pauses": args.respect_pauses,
     }
-    given = {name: it for name, it in options.items() if it}  # older nodes reject these fields
+    given = {name: it for name, it in options.items() if it}
     body = {"name": args.name, "purpose": purpose} | given
     reply = await client.call(ops.CREATE_WEBHOOK, ops.WebhookDefinition(job=args.job, body=body))
     if args.json:

@@ -7,6 +7,4 @@ NOUNS = {
         "croncord.features.workflows.cli_listing", "list workflows (DAGs) and their steps"
     )
 }
-VERBS = {
-    "run": Extension("croncord.features.workflows.cli", ("workflow", "flow", "continue", "rerun"))
-}
+VERBS = {"run": Extension("croncord.features.workflows.cli", ("workflow", "continue", "rerun"))}

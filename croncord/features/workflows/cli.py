@@ -6,7 +6,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import print_reply
 from croncord.cli.output import echo, note
-from croncord.cli.parser import Verbs, add_alias, add_verb, pair
+from croncord.cli.parser import Verbs, add_verb, pair
 from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import describe_result, print_steps, report_workflow
@@ -36,7 +36,6 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     )
     add_run_argument(flow)
     add_wait_option(flow)
-    add_alias(verbs, "flow", of="workflow")
     continue_parser = add_verb(
         verbs,
         "continue",
@@ -93,7 +92,7 @@ async def show_flow(client: Transport, args: argparse.Namespace) -> int:
         return await report_workflow(client, args.run, as_json=args.json)
     reply = await client.call(GET_WORKFLOW, WorkflowQuery(flow=args.run))
     print_reply(args, reply, print_steps)
-    if not args.json and "outcome" in reply.json:  # older servers do not send it
+    if not args.json:
         echo(describe_result(reply.value))
     return 0
 

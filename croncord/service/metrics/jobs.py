@@ -159,7 +159,7 @@ class JobMetrics:
         )
 
     def _earlier_success(self, state: ClusterState, job_id: str) -> datetime | None:
-        """Return a last success from before feature level 4, which the job's result may lack."""
+        """Return the last success from the run records, because a stored job result can lack it."""
         run = self._last_successful_run(job_id, state.recent.get(job_id, ()))
         alert_state = state.watches.get(job_id)
         if (

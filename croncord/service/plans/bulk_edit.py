@@ -53,7 +53,7 @@ class BulkEditService:
     @implements(ops.EDIT_JOBS)
     async def edit(self, caller: Caller, request: ops.BulkEdit) -> ops.BulkEditReport:
         body = request.body
-        # Release 0.4 had no patches, and promised that a rejected job does not stop the others.
+        # Without a patch, a rejected job does not stop the others.
         has_patch = body.patch is not None or any(it.patch is not None for it in body.jobs)
         return await self.run(
             caller.overriding(request.override), body, skips_rejected=not has_patch

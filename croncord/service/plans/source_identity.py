@@ -55,7 +55,7 @@ class KnownJob:
         return self.state.versions.get(self.job_id, ())
 
     def names(self, *, from_versions: bool) -> set[str]:
-        """Only versions show a rename from before `Rule.JOB_IDENTITY`, but they are slow to read."""
+        """Return the names. Some stored renames show only in versions, which are slow to read."""
         older = (it.name for it in self._versions) if from_versions else ()
         return {
             self.name,

@@ -1,7 +1,7 @@
 """Masks a job's credentials in what its runs contribute to problems and notifications.
 
-Records and logs keep the text as it was printed. Masking it when it is read also covers runs of
-earlier releases, and changes nothing in the replicated state.
+Records and logs keep the text as it was printed. Masking it when it is read covers every
+stored run, and changes nothing in the replicated state.
 
 The values come from the version of the job that the run used. If that is no longer kept, as after
 20 edits or a purge, the run's error line and log excerpt are omitted. Only its host knows a
@@ -97,7 +97,7 @@ def mask_of_run(state: ClusterState, record_of: FindRun, run: Run) -> JobMask:
 
 
 def masked_cause(mask: JobMask, run: Run) -> Cause:
-    """Keep the ID, by which earlier releases have reported the problem."""
+    """Keep the ID, under which the problem may have been reported."""
     cause = cause_of(run)
     if not cause.message:
         return cause
@@ -146,7 +146,7 @@ def _masked_result(
 
 
 def _masked_change(state: ClusterState, change: ProblemChange) -> ProblemChange:
-    """Earlier releases have stored the cause of a failure as it was printed."""
+    """Mask the cause of a failure, which a stored change can have as it was printed."""
     if not change.detail or not change.key.startswith("failure/"):
         return change
     return replace(change, detail=mask_of_job(state, change.job_id).printed(change.detail))

@@ -85,7 +85,7 @@ class RepeatedRuns:
         self._vault = vault
 
     async def digest(self, key: str, request: RunRequest, given: InputFiles | None) -> str:
-        """Return the digest to store with a new key; empty below feature level 4."""
+        """Return the digest to store with a new key; empty without a key."""
         if not key:
             return ""
         digests = request.digests(self._vault, key, await self._given_files.checksums(given))

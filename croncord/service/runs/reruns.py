@@ -198,7 +198,7 @@ class RerunService:
         run = records.last_try(run)
         if run.id in records.outdated:
             raise _superseded(records.runs)
-        # Retries from below feature level 4 are linked only by their IDs.
+        # Stored retries can be linked only by their IDs.
         while retry := self._run_history.get(_retry_id(run)):
             run = retry
         return run
@@ -270,12 +270,6 @@ class RerunService:
         group: GroupRepetition | None = None,
     ) -> RunView:
         state = self._state_client.state
-        inherited = NOTHING_INHERITED
-        ends = None
-        new_files = {}
-        listed = None
-        members = run.upstream_members
-        fruitless: set[str] = set()
         if job := state.jobs.get(run.job_id):
             run, group = _on_current_target(state, job, run, group)
         rows = workflow_runs(state, self._run_history, run.flow_id)
@@ -292,6 +286,7 @@ class RerunService:
         rows = [it for it in rows if it.id not in fruitless]
         listed = upstream_item_list(state, run, rows)
         members = upstream_members(run, rows)
+        ends = None
         if fruitless or run.flow_id not in state.flows or has_fan_out_data(state, run.flow_id):
             ends = _ends(state, rows)
         value = await self._state_client.propose(
@@ -423,7 +418,7 @@ def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int
     before = msgspec.structs.replace(run.inherited, request=None)
     known = run.environment
     if before == NOTHING_INHERITED and not run.upstream and run.job_id in state.jobs:
-        # It may have run below feature level 4, or before the job had downstream jobs.
+        # A stored record can lack them, as when the job had no downstream jobs yet.
         job = state.job_version(run.job_id, run.job_version) or state.jobs[run.job_id]
         known = job.spec.default_parameter_values()
     changed = {

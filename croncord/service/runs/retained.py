@@ -38,7 +38,7 @@ def complete_since(
     """
     if noted := history.cutoffs.of(job_id, states):
         return noted
-    # Releases before 0.6.0 noted nothing, and also deleted the last run.
+    # A stored history can lack both the note and the last run.
     days = retention_limits(state, job_id).days
     expired = now - timedelta(days=days)
     for run in state.result_of(job_id).entries.values():

@@ -1,6 +1,5 @@
 """Reading of request bodies, with size limits and a timeout."""
 
-import re
 from decimal import Decimal
 from typing import Any
 
@@ -44,18 +43,14 @@ async def read_object(
     optional: bool = False,
     allows_form: bool = False,
     at_most: int = JSON_BYTES_MAX,
-    only_with: re.Pattern[bytes] | None = None,
 ) -> dict[str, Any]:
     """Return the JSON object in the body, or `{}` if the body is `optional` and empty.
 
-    With `only_with`, a body without that pattern counts as empty.
     `allows_form` only affects the hint. Raises UnsupportedMedia for another content type,
     Malformed, TooLarge.
     """
     data = await _receive(request, at_most=at_most, what="the JSON body")
     if not data and optional:
-        return {}
-    if only_with and not only_with.search(data):
         return {}
     if not _is_json(request, data):
         found = f"has the content type {request.content_type!r}" if data else "is empty"

@@ -14,7 +14,7 @@ from aiohttp import web
 from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
-from croncord.operations import QUIET_FIELD, AnyOperation, Input, Operation
+from croncord.operations import AnyOperation, Input, Operation
 from croncord.schedule import instant_in
 from croncord.schedule.relative import expand_relative
 from croncord.service import Caller, Services
@@ -131,11 +131,7 @@ async def _read_input(operation: Operation[I, Any], request: web.Request, query:
         is_optional = not any(it.required for it in _fields(operation.input) if it.name == "body")
         at_most = operation.body_bytes_max or JSON_BYTES_MAX
         body = await read_object(
-            request,
-            optional=is_optional,
-            allows_form=allows_form,
-            at_most=at_most,
-            only_with=QUIET_FIELD if operation.had_no_body else None,
+            request, optional=is_optional, allows_form=allows_form, at_most=at_most
         )
         fields["body"] = body if get_origin(kind) is dict else read_fields(kind, body)
     return operation.input(**fields)
@@ -157,8 +153,7 @@ def _repeatable(request: web.Request) -> RepeatableRequest | None:
 def _parameters(query: Pairs, kind: type[Value]) -> dict[str, str | list[str]]:
     """Return the query parameters, restoring an unescaped `+` in a timestamp. Raises Invalid.
 
-    A repeatable parameter may also be named `tag[]`. Nodes before 0.4 reject that name, whereas
-    they would silently use only the last `tag`.
+    A repeatable parameter may also be named `tag[]`.
     """
     lists: dict[str, list[str]] = {name: [] for name in _repeatable_names(kind)}
     others = []

@@ -1,8 +1,7 @@
 """Job endpoints that need conditional requests, response headers, uploads or waiting."""
 
 import asyncio
-import re
-from typing import Any, Final
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -15,7 +14,6 @@ from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service import Caller
 from croncord.service.jobs.test_runs import JobTestService
-from croncord.service.lookup import find_job
 from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import NameTaken
 from croncord.web.api.body import read_bytes
@@ -26,47 +24,21 @@ from croncord.web.api.start_body import read_start
 from croncord.web.api.waiting import wait_for_end
 from croncord.web.forms import MULTIPART
 
-_CLI_BEFORE_0_4: Final = re.compile(r"croncord/0\.[123]\.")
-_CLI_BEFORE_0_6: Final = re.compile(r"croncord/0\.[1-5]\.")
-_CLI_BEFORE_0_7: Final = re.compile(r"croncord/0\.[1-6]\.")
-
 
 @handles(ops.LIST_JOBS)
 async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
-    page = await call.services.jobs.list(call.caller, call.input)
-    if _is_old_cli(call, _CLI_BEFORE_0_6):
-        page = msgspec.structs.replace(page, items=[_for_client(call, it) for it in page.items])
-    return json_response(page)
-
-
-def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
-    """Omit the fields that an old CLI would take for a part of the definition."""
-    if _is_old_cli(call, _CLI_BEFORE_0_6):
-        job = msgspec.structs.replace(
-            job, pause_note="", paused_until=None, mute=None, problems=[], next_ping=None
-        )
-        job = msgspec.structs.replace(
-            job, autonomous=False, unconfirmed_nodes=[], unreported_runs=0
-        )
-    if job.managed_by and _is_old_cli(call):
-        return msgspec.structs.replace(job, managed_by=None)
-    return job
-
-
-def _is_old_cli(call: Call[Any], versions: re.Pattern[str] = _CLI_BEFORE_0_4) -> bool:
-    return bool(versions.match(call.request.headers.get("User-Agent", "")))
+    return json_response(await call.services.jobs.list(call.caller, call.input))
 
 
 async def _saved(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
-    """Respond with a saved job and the remarks about it, which an old CLI cannot read."""
-    if not _is_old_cli(call):
-        warnings = await call.services.jobs.checks.saved_warnings(call.caller, job)
-        job = msgspec.structs.replace(job, warnings=warnings)
-    if not _is_old_cli(call, _CLI_BEFORE_0_7):
-        job = msgspec.structs.replace(
-            job, schedule_summary=await call.services.jobs.checks.saved_schedule(job)
-        )
-    return _job(call, job, status=status)
+    """Respond with a saved job and the remarks about it."""
+    checks = call.services.jobs.checks
+    job = msgspec.structs.replace(
+        job,
+        warnings=await checks.saved_warnings(call.caller, job),
+        schedule_summary=await checks.saved_schedule(job),
+    )
+    return _job(job, status=status)
 
 
 @handles(ops.CREATE_JOB)
@@ -87,16 +59,13 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
     job = await call.services.jobs.get(call.caller, call.input.job, stale=stale)
     if is_known(call, job):
         return web.Response(status=304, headers={"ETag": etag(job)})
-    return _job(call, job)
+    return _job(job)
 
 
 @handles(ops.PUT_JOB)
 async def replace(call: Call[ops.JobUpdate]) -> web.Response:
     ref, version = await target_of(call)
     fields = call.input.body
-    if _is_old_cli(call, _CLI_BEFORE_0_6):  # it has not seen the field
-        old = find_job(await call.services.state_client.read(), call.caller, ref, missing_ok=True)
-        fields = {"autonomous": bool(old and old.spec.autonomous), **fields}
     try:
         job, is_new = await call.services.jobs.put(_editor(call), ref, fields, if_match=version)
     except (VersionChanged, NameTaken):
@@ -135,23 +104,23 @@ async def delete(call: Call[ops.JobDeletion]) -> web.Response:
 @handles(ops.PAUSE_JOB)
 async def pause(call: Call[ops.JobQuiet]) -> web.Response:
     ref = await checked_ref(call)
-    return _job(call, await call.services.jobs.pause(call.caller, ref, call.input.body))
+    return _job(await call.services.jobs.pause(call.caller, ref, call.input.body))
 
 
 @handles(ops.RESUME_JOB)
 async def resume(call: Call[ops.JobRef]) -> web.Response:
-    return _job(call, await call.services.jobs.resume(call.caller, await checked_ref(call)))
+    return _job(await call.services.jobs.resume(call.caller, await checked_ref(call)))
 
 
 @handles(ops.MUTE_JOB)
 async def mute(call: Call[ops.JobQuiet]) -> web.Response:
     ref = await checked_ref(call)
-    return _job(call, await call.services.jobs.mute(call.caller, ref, call.input.body))
+    return _job(await call.services.jobs.mute(call.caller, ref, call.input.body))
 
 
 @handles(ops.UNMUTE_JOB)
 async def unmute(call: Call[ops.JobRef]) -> web.Response:
-    return _job(call, await call.services.jobs.unmute(call.caller, await checked_ref(call)))
+    return _job(await call.services.jobs.unmute(call.caller, await checked_ref(call)))
 
 
 @handles(ops.RUN_JOB)
@@ -217,8 +186,8 @@ def _editor(call: Call[Any]) -> Caller:
     return call.caller.overriding(call.input.override)
 
 
-def _job(call: Call[Any], job: ops.JobAnswer, *, status: int = 200) -> web.Response:
+def _job(job: ops.JobAnswer, *, status: int = 200) -> web.Response:
     headers = {"ETag": etag(job)}
     if status == web.HTTPCreated.status_code:
         headers["Location"] = f"{ops.LIST_JOBS.path}/{quote(job.name, safe='')}"
-    return json_response(_for_client(call, job), status=status, headers=headers)
+    return json_response(job, status=status, headers=headers)

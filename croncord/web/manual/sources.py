@@ -2,7 +2,6 @@
 
 import posixpath
 import re
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -53,8 +52,6 @@ class Sources:
             if it.suffix == ".md"
         }
         self.files = {name_of(path): it for path, it in served.items() if it.suffix in MEDIA_TYPES}
-        moved = tomllib.loads((root / "docs/redirects.toml").read_text(encoding="utf-8"))
-        self._moved = {name_of(old): name_of(new) for old, new in moved.items()}
         self.navigation = tuple(self._entries(self.pages[INDEX]))
 
     def _entries(self, index: Source) -> Iterator[Entry]:
@@ -71,7 +68,7 @@ class Sources:
         is_page = name in self.pages and self.pages[name].path == path
         return name if is_page or name in self.files else None
 
-    def successor(self, name: str) -> str | None:
-        """Return the page for a file name, or for a page of an earlier release."""
-        name = name_of(f"docs/{name}")
-        return name if name in self.pages else self._moved.get(name)
+    def page_of_file(self, file_name: str) -> str | None:
+        """Return the page for a file name, such as `start/scripts.md`."""
+        name = name_of(f"docs/{file_name}")
+        return name if name in self.pages else None

@@ -47,8 +47,8 @@ class ManualPages:
                 "typed": "",
             }
             return await self._frame.page(request, "manual_page.html", context)
-        if (successor := sources.successor(name)) is not None:
-            return see_other(f"/docs/{successor}")
+        if (page := sources.page_of_file(name)) is not None:
+            return see_other(f"/docs/{page}")
         words = re.sub(r"[/-]", " ", name.removesuffix(".md")).strip()
         return await self._results(request, words, status=404)
 

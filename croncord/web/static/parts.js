@@ -8,7 +8,7 @@ let latest = [];
 export function changedParts() {
   const known = latest;
   async function read(response) {
-    // Error pages, and the pages of an earlier release, arrive whole.
+    // Error pages arrive whole.
     if (!response.headers.get("Content-Type")?.startsWith("application/json")) return parseHtml(response);
     const { csrf, parts } = await response.json();
     latest = parts.flatMap((it) => (Array.isArray(it) ? known.slice(...it) : it));

@@ -12,7 +12,7 @@ from croncord.cli.calling import connected
 from croncord.cli.jobs.local_plan import with_script_diff
 from croncord.cli.jobs.plan_output import print_item
 from croncord.cli.output import ask, can_ask, echo, note, print_json
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
+from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
@@ -45,15 +45,10 @@ from croncord.text.files import STANDARD_INPUT
 _NOT_A_NODE: Final = "run on any node, because this host is not a node (see --node)"
 
 
-def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `crontab import`, the earlier name of `import cron`."""
-    add_cron(add_noun(nouns, "crontab", "migrate jobs from crontabs"), "import")
-
-
-def add_cron(verbs: Verbs[Any], name: str) -> None:
+def add_cron(verbs: Verbs[Any]) -> None:
     verb = add_verb(
         verbs,
-        name,
+        "cron",
         _import,
         "create a job for each crontab line; import again later to apply changes to the crontabs",
         example=(

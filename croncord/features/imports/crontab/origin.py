@@ -135,7 +135,7 @@ def _listed(spec: JobSpec) -> JobSpec:
 
 
 def _origin(job: Mapping[str, Any]) -> Mapping[str, Any]:
-    return job.get("origin") or {}  # nodes of release 0.1.0 return no origin
+    return job.get("origin") or {}  # responses omit an empty one
 
 
 def is_imported(job: Mapping[str, Any]) -> bool:

@@ -1,7 +1,7 @@
 """PAM settings of cron jobs, and how imported jobs apply and record them.
 
 They are recorded in `origin.imported` under keys that start with `pam.`, and only where PAM set
-something. A job that gets nothing from PAM therefore has the same origin as in earlier releases.
+something.
 """
 
 from collections.abc import Mapping
@@ -105,8 +105,6 @@ def with_pam(spec: JobSpec, entry: Entry, pam: PamSettings, job: JobSpec | None 
         nice=pam.nice,
         paused=spec.paused or is_expired,
     )
-    if not spec.origin.crontab:  # feature level 1 stores no origin
-        return spec
     origin = origin_of(spec, spec.origin.crontab, entry)
     numbers = {_OPEN_FILES: pam.open_files, _NICE: pam.nice, _PAUSED: int(is_expired)}
     imported = {
