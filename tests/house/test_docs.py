@@ -3,7 +3,6 @@
 import pkgutil
 import re
 import shlex
-import tomllib
 from functools import cache
 from pathlib import Path
 
@@ -15,7 +14,6 @@ from tests import ROOT
 from tests.house.test_replicated_state import LINE
 from tests.support.command_lines import commands_in, is_refused
 from tests.support.manual import blocks, code_in
-from tests.support.releases import releases
 
 DOCS = ROOT / "docs"
 PAGES = [
@@ -77,15 +75,6 @@ def test_the_manual_links_only_to_files_that_nodes_serve(page):
     assert [
         it for it in paths - {""} if "://" not in it and sources.linked(source, it) is None
     ] == []
-
-
-def test_every_page_of_every_release_has_a_successor():
-    moved = tomllib.loads((DOCS / "redirects.toml").read_text())
-    folders = [release.source / "docs" for release in releases()]
-    old = {str(page.relative_to(folder)) for folder in folders for page in folder.rglob("*.md")}
-    assert {"operations.md", "operate/upgrades.md"} <= old
-    served = [name for name in old if not name.startswith("internals/")]
-    assert [name for name in served if not (DOCS / moved.get(name, name)).is_file()] == []
 
 
 def test_the_navigation_leads_to_every_page():

@@ -54,8 +54,8 @@ WRONG = [
     (["node", "drain"], "specify either a node name or --label"),
     (["token", "create", "a", "--role", "root"], "invalid choice: 'root'"),
     (["user", "add"], "required: NAME"),
-    (["crontab", "import"], "hint: Specify a FILE"),
-    (["crontab", "import", "/nowhere"], "/nowhere does not exist"),
+    (["import", "cron"], "hint: Specify a FILE"),
+    (["import", "cron", "/nowhere"], "/nowhere does not exist"),
     (["schedule", "preview"], "required: EXPR"),
 ]
 
@@ -103,7 +103,7 @@ def below(words, tree):
         yield words, found
     for action in deeper:
         for verb, command in action.choices.items():
-            if command.prog.endswith(f" {verb}"):  # test_old_names.py covers the hidden aliases
+            if command.prog.endswith(f" {verb}"):  # test_aliases.py covers the hidden aliases
                 yield from below([*words, verb], found)
 
 

@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-from croncord.web.api import endpoint
-
 
 @pytest.fixture(autouse=True)
 def _jobs(node):
@@ -47,17 +45,6 @@ def test_a_single_valued_filter_rejects_a_second_value(croncord, command):
 def test_other_options_can_still_be_overridden(croncord):
     assert len(names(croncord("job", "list", "--json", "--limit", "9", "--limit", "1"))) == 1
     assert croncord("run", "list", "--job", "both", "--job", "both")[0] == 0
-
-
-def test_an_older_node_cannot_widen_a_filter(croncord, monkeypatch):
-    def before_0_4(query, _kind):
-        return {name: [value] if name == "tag" else value for name, value in query}
-
-    monkeypatch.setattr(endpoint, "_parameters", before_0_4)
-    assert names(croncord("job", "list", "--json", "--tag", "billing")) == {"both"}
-    status, out, err = croncord("job", "list", "--tag", "billing", "--tag", "prod")
-    assert (status != 0, out) == (True, "")
-    assert "Pass --tag only once, or upgrade the node." in err
 
 
 def test_edit_reports_the_tags_that_it_replaced(croncord, node):

@@ -216,11 +216,6 @@ async def test_an_unknown_state_ends_a_wait_only_if_the_run_has_finished(start):
     assert await wait_on(node) == "evicted"
 
 
-async def test_a_missing_run_record_of_an_older_release_is_not_a_success(start):
-    run = {"id": "r", "state": "succeeded", "shard_count": 2, "nominal_time": "2030-01-01T00:00Z"}
-    assert await wait_on(await start((200, run), (200, {"items": [run]}))) == "incomplete"
-
-
 async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
     async def come_up_late():
         await eventually(lambda: attempts.call_count > 2, "two refused connections")

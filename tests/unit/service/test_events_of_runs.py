@@ -38,7 +38,7 @@ def vitals(backend, **progress):
         running_runs=1,
         applied_index=3,
         uptime_seconds=60,
-        version="0.1.0",
+        version="0.8.0",
         progress=progress,
     )
 

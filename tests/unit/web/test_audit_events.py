@@ -5,7 +5,6 @@ import csv
 import hashlib
 import io
 import json
-import logging
 from datetime import datetime
 from urllib.parse import urlsplit
 
@@ -119,19 +118,6 @@ async def test_without_a_quorum_a_download_works_and_gets_one_entry_later(
     task.cancel()
     assert len(entries(api, "run.download")) == 1
     assert [it.subject for it in entries(api, "audit.export")] == ["kept"]
-
-
-async def test_below_level_4_nothing_new_is_proposed_or_stored(api, caplog):
-    caplog.set_level(logging.INFO)
-    await api.backend.job(parameters=[{"name": "DAY"}])
-    replica = api.backend.replica
-    replica.state.level, index = 3, replica.status().applied_index
-    await api.backend.services.access.sign_in_token(ADMIN_TOKEN, "10.0.0.4")
-    assert replica.status().applied_index == index
-    assert "below feature level 4: session.start 'token:admin'" in caplog.text
-    await api.ask("POST", "/api/v1/jobs/backup/run", json={"parameters": {"DAY": "1"}})
-    (entry,) = entries(api, "job.run")
-    assert (entry.detail.partition("; ")[2], bool(entry.chain)) == ("with DAY", False)
 
 
 async def test_a_run_has_its_parameters_but_no_secret_values(api):

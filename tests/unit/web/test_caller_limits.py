@@ -14,7 +14,6 @@ from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
 from croncord.operations.runs import RunRef
-from croncord.operations.webhooks import JobWebhooks
 from croncord.service.runs.approvals import ApprovalService
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
@@ -80,7 +79,7 @@ async def status_without_body(client, path, size, content_type=MULTIPART, header
     return int(status_line.split()[1])
 
 
-@pytest.mark.parametrize(("purpose", "limit", "accepted"), [("start", 3, 202), ("report", 6, 204)])
+@pytest.mark.parametrize(("purpose", "limit", "accepted"), [("start", 3, 202), ("report", 6, 200)])
 async def test_each_url_has_its_own_rate_limit(backend, client, purpose, limit, accepted):
     path, _ = await create_url(backend, purpose=purpose)
     other, _ = await create_url(backend, "other", purpose=purpose)
@@ -119,15 +118,6 @@ async def test_rejected_requests_are_reported_once_an_hour(backend, client):
     assert len(backend.replica.state.deliveries) == 2
 
 
-async def test_nothing_is_replicated_about_rejections_below_level_4(backend, client, caplog):
-    path, _ = await create_url(backend)
-    backend.replica.state.level = 3
-    assert (await statuses(client, path, 4))[-1] == 429
-    (listed,) = (await backend.webhooks.list_all(ADMIN, JobWebhooks(job="deploy"))).items
-    assert listed.throttled_at is None
-    assert "rejecting requests to the webhook or ping URL 'ci'" in caplog.text
-
-
 async def test_ignored_and_unauthenticated_deliveries_do_not_count(backend, client):
     path, secret = await create_url(backend, sender="gitlab")
     push = {"object_kind": "push", "ref": "refs/heads/main", "after": "5e" * 20}
@@ -149,8 +139,6 @@ async def test_pending_approvals_are_limited_for_each_requester(backend, monkeyp
         await jobs.run(OPERATOR, "guarded")
     await jobs.run(ADMIN, "guarded")
     await backend.services.get(ApprovalService).approve(ADMIN, RunRef(run=first.id))
-    await jobs.run(OPERATOR, "guarded")
-    backend.replica.state.level = 3
     await jobs.run(OPERATOR, "guarded")
 
 

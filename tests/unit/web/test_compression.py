@@ -112,10 +112,8 @@ async def test_an_asset_is_compressed_once(page_client, monkeypatch):
 
 
 async def test_each_response_has_another_token_and_all_of_them_work(backend, page_client):
-    backend.replica.state.level, level = 4, backend.replica.state.level
     await page_client.sign_in()
     tokens = {page_client.csrf}
-    backend.replica.state.level = level
     for headers in ({}, {}, {"X-Croncord-Live": "1"}, {"X-Croncord-Live": "1"}):
         page = await (await page_client.get("/jobs", headers=headers)).text()
         assert page_client.csrf not in page
@@ -133,14 +131,3 @@ async def test_a_damaged_or_foreign_masked_token_is_rejected(backend, page_clien
     changed = ("A" if good[0] != "A" else "B") + good[1:]
     for page_client.csrf in (other.csrf, changed, good[:-1], good[:-2], good + "AAAA", "é" * 58):
         assert (await page_client.post("/preferences")).status == 403
-
-
-async def test_beside_older_members_pages_have_the_plain_token_and_no_compression(backend):
-    backend.replica.state.level = 4
-    async with open_pages(backend) as page_client:
-        await page_client.sign_in()
-        (cookie,) = (it for it in page_client.client.session.cookie_jar if "known" not in it.key)
-        plain = backend.services.access.session(cookie.value, "127.0.0.1").csrf
-        answer = await page_client.get("/jobs", headers=GZIP)
-        assert tokens_in(await answer.text()) == {plain}
-        assert "Content-Encoding" not in answer.headers

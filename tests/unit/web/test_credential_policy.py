@@ -215,14 +215,9 @@ async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(backend
     assert await backend.audit_service.page(ADMIN, AuditFilter()) == entries
 
 
-async def test_token_use_is_recorded_in_the_background_from_level_4(backend):
+async def test_token_use_is_recorded_in_the_background(backend):
     token = await create_token(backend)
     access, state = backend.services.access, backend.replica.state
-    state.level = 3
-    await access.authenticate_token(token.token, SHARED)
-    await access.token_usage.flush()
-    assert not state.tokens[token.id].last_used_on
-    state.level = 4
     recorder = asyncio.create_task(access.token_usage.run())
     await access.authenticate_token(token.token, SHARED)
     await eventually(lambda: state.tokens[token.id].last_used_on)

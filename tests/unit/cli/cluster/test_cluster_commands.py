@@ -7,7 +7,6 @@ import pytest
 
 from croncord.cli.cluster.commands import describe_level, describe_quorum
 from croncord.domain.feature_level import LEVEL
-from croncord.operations.health_checks import health_of
 from croncord.service import Caller
 from croncord.state.cluster.nodes import PutNode
 from tests.support.backend.many_nodes import crowd_of_nodes
@@ -29,11 +28,11 @@ def test_machines_are_listed_shown_drained_and_removed(croncord, node):
 
 def test_releases_are_listed_while_machines_run_different_ones(croncord, node):
     assert "VERSION" not in croncord("node", "list")[1]
-    for name, version in (("n1", "0.2.0"), ("n2", "0.1.0")):
+    for name, version in (("n1", "0.8.0"), ("n2", "0.7.0")):
         machine = msgspec.structs.replace(node.state.nodes[name], version=version)
         node.do(node.backend.do(PutNode(at=node.backend.clock.now(), node=machine)))
     _, out, _ = croncord("node", "list")
-    assert [line.split()[2] for line in out.splitlines()] == ["VERSION", "0.2.0", "0.1.0"]
+    assert [line.split()[2] for line in out.splitlines()] == ["VERSION", "0.8.0", "0.7.0"]
 
 
 def test_a_machine_says_more_about_itself_for_a_while(croncord, node):
@@ -250,13 +249,13 @@ def test_the_quorum_is_explained_in_words(voters, observers, words):
 
 
 def test_the_feature_level_can_be_held_indefinitely_to_allow_a_rollback(croncord, node):
-    node.state.level = 1
+    node.state.level = 7
     assert croncord("cluster", "hold-level")[1].startswith("Feature level held. ")
     assert (
-        f"feature level  1 of {LEVEL}: held by token:admin (to" in croncord("cluster", "status")[1]
+        f"feature level  7 of {LEVEL}: held by token:admin (to" in croncord("cluster", "status")[1]
     )
     assert croncord("cluster", "release-level")[1].startswith("Hold released. ")
-    assert f"feature level  1 of {LEVEL}: will rise shortly\n" in croncord("cluster", "status")[1]
+    assert f"feature level  7 of {LEVEL}: will rise shortly\n" in croncord("cluster", "status")[1]
     node.state.level = LEVEL
     assert f"feature level  {LEVEL}\n" in croncord("cluster", "status")[1]
     assert (
@@ -265,21 +264,12 @@ def test_the_feature_level_can_be_held_indefinitely_to_allow_a_rollback(croncord
     )
 
 
-def test_a_response_of_an_older_release_is_evaluated_by_the_cli():
-    status = cluster_status(cluster("up", "up", "down"))
-    assert health_of(status).title == "n3 is down"
-    assert all(node.runs_jobs for node in status.nodes)
-
-
 def test_the_status_names_the_nodes_that_must_be_upgraded():
-    below = [{"name": "n2", "version": "0.1.0"}, {"name": "n3", "version": ""}]
-    level = {"agreed": 1, "newest": 2, "held_by": "", "nodes_below": below}
+    below = [{"name": "n2", "version": "0.7.0"}, {"name": "n3", "version": ""}]
+    level = {"agreed": 7, "newest": 8, "held_by": "", "nodes_below": below}
     assert (
         describe_level(cluster_status({"level": level}).level)
-        == "1 of 2: n2 (0.1.0), n3 (-) must be upgraded"
-    )
-    assert describe_level(cluster_status({}).level) == "-", (
-        "a node of the release before tells none"
+        == "7 of 8: n2 (0.7.0), n3 (-) must be upgraded"
     )
 
 

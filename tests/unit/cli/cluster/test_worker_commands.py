@@ -87,13 +87,10 @@ def test_invalid_join_token_is_refused(croncord, node, options, error):
 
 
 @pytest.mark.parametrize(
-    ("level", "role", "needs_certificate"),
-    [(4, "worker", False), (3, "worker", True), (4, "voter", True), (4, "auto", True)],
+    ("role", "needs_certificate"), [("worker", False), ("voter", True), ("auto", True)]
 )
-def test_only_a_worker_at_level_4_joins_without_a_certificate(
-    as_json, node, level, role, needs_certificate
-):
-    node.backend.authority, node.state.level = "a CA", level
+def test_only_a_worker_joins_without_a_certificate(as_json, node, role, needs_certificate):
+    node.backend.authority = "a CA"
     token = as_json("cluster", "join-token", "--role", role)
     assert ("--tls-cert" in token["command"]) == needs_certificate
     assert ("tls_cert" in token["settings"]) == needs_certificate
@@ -114,21 +111,6 @@ def test_command_for_the_same_machine_has_a_name_that_the_token_admits(
     change_member(node, raft="127.0.0.1:8471")
     token = as_json("cluster", "join-token", "--role", "worker", "--name", pattern)
     assert token["command"].endswith(f"--name {name} --data-dir {name}")
-
-
-@pytest.mark.parametrize(
-    "command",
-    [
-        "cluster join-token --name w1",
-        "cluster require-node-keys",
-        "node reserve n2 --for team-a",
-        "node remove n2 --revoke-token",
-    ],
-)
-def test_new_commands_wait_for_feature_level_4(croncord, node, command):
-    node.state.level = 3
-    status, _, err = croncord(*command.split())
-    assert (status, "feature level 4" in err) == (6, True), err
 
 
 def test_changed_labels_are_shown_and_accepted(croncord, node, monkeypatch):
@@ -230,7 +212,7 @@ def test_deregistering_does_not_clear_the_list_of_secrets(croncord, as_json, nod
     assert as_json("node", "secrets", "w1")["secrets"] == ["DB"]
 
 
-@pytest.mark.parametrize("kind", ["member", "no key", "exchanged", "secret file", "level 3"])
+@pytest.mark.parametrize("kind", ["member", "no key", "exchanged", "secret file"])
 def test_node_that_had_the_cluster_secret_has_all_secrets(croncord, node, kind):
     node.do(
         node.backend.secrets.put(
@@ -245,8 +227,6 @@ def test_node_that_had_the_cluster_secret_has_all_secrets(croncord, node, kind):
         node.do(introduce(node.backend, name))
     if kind == "exchanged":
         node.do(exchange_secret_for_key(node.backend, name))
-    if kind == "level 3":
-        node.state.level = 3
     out = croncord("node", "remove", name)[1]
     assert "gives access to all secrets.\n  DB\n" in out
     assert "Rotate the cluster secret" in out
@@ -280,9 +260,6 @@ def test_doctor_leads_through_the_change_to_keys_without_failing(croncord, node)
 
     expect()
     node.do(introduce(node.backend, "w1"))
-    node.state.level = 3
-    expect("use the cluster secret: w1 -> Finish the upgrade")
-    node.state.level = 4
     expect("use the cluster secret: w1 -> A worker gets its key")
     status, _, err = croncord("cluster", "require-node-keys")
     assert (status, "w1" in err, "croncord node remove" in err) == (6, True, True)

@@ -62,7 +62,7 @@ def test_pruning_all_jobs_needs_its_own_option(apply, node):
 def test_a_change_that_is_not_atomic_spares_a_job_that_was_created_after_the_plan(
     apply, node, monkeypatch
 ):
-    node.state.level = 3
+    monkeypatch.setattr("croncord.cli.jobs.saving._why_not_atomic", lambda _plan: "it is large")
     apply([job("old")])
     monkeypatch.setattr("croncord.cli.jobs.apply.can_ask", lambda: True)
     monkeypatch.setattr("croncord.cli.jobs.apply.ask", lambda _: node.do(node.backend.job("new")))
@@ -103,7 +103,7 @@ def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
     ],
 )
 def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error, report):
-    node.state.level = 3
+    monkeypatch.setattr("croncord.cli.jobs.saving._why_not_atomic", lambda _plan: "it is large")
     real = node.backend.services.jobs.put
 
     async def failing(caller, ref, fields, *, if_match=None):
@@ -153,8 +153,8 @@ def test_a_rename_keeps_the_id_and_can_be_repeated(apply, node):
     assert apply(renamed, "--prune") == (0, "2 unchanged.\n", "")
 
 
-def test_a_rename_is_refused_if_the_change_is_not_atomic(apply, node):
-    node.state.level = 3
+def test_a_rename_is_refused_if_the_change_is_not_atomic(apply, node, monkeypatch):
+    monkeypatch.setattr("croncord.cli.jobs.saving._why_not_atomic", lambda _plan: "it is large")
     apply([job("old")])
     status, _, err = apply([job("new", renamed_from="old")], "--prune")
     assert (status, names(node)) == (1, ["old"])
@@ -213,7 +213,7 @@ def test_dry_runs_of_importers_report_what_the_cluster_would_refuse(croncord, no
     dkron = {"name": "a", "schedule": "@daily", "executor": "shell"}
     (tmp_path / "dkron").write_text(json.dumps([dkron | {"executor_config": {"command": "true"}}]))
     (tmp_path / "crontab").write_text("5 4 * * * true\n")
-    for *command, file in (("import", "dkron", "dkron"), ("crontab", "import", "crontab")):
+    for *command, file in (("import", "dkron", "dkron"), ("import", "cron", "crontab")):
         arguments = (*command, str(tmp_path / file), "--dry-run")
         assert croncord(*arguments)[0] == 0
         status, out, _ = croncord(*arguments, "--token", made.token)

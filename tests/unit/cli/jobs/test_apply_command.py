@@ -113,10 +113,10 @@ def test_yaml_is_a_job_file_too(croncord, node, tmp_path):
     assert node.job("nightly").schedule == ("@daily",)
 
 
-def test_below_feature_level_4_a_conflict_stops_only_its_job(
+def test_if_the_change_is_not_atomic_a_conflict_stops_only_its_job(
     croncord, node, jobs_file, monkeypatch
 ):
-    node.state.level = 3
+    monkeypatch.setattr("croncord.cli.jobs.saving._why_not_atomic", lambda _plan: "it is large")
     croncord("job", "apply", "-f", str(jobs_file))
     real = node.backend.services.jobs.put
 

@@ -7,7 +7,6 @@ import pytest
 
 from croncord.domain.auth.credentials import ANY_USER, Grant
 from croncord.domain.delegation import Entry
-from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import tick_run_id
 from croncord.features.notifications.problems.findings import _cause
@@ -166,20 +165,6 @@ def test_a_commit_distinguishes_false_from_an_omitted_field():
 
     assert read(DUMP | OFF).spec["autonomous"] is False
     assert read(DUMP | OFF).digest != read(DUMP).digest
-
-
-def test_an_old_cli_neither_sees_nor_removes_the_field(croncord, node, dump, monkeypatch):
-    monkeypatch.setattr("croncord.client.sending._USER_AGENT", {"User-Agent": "croncord/0.5.0"})
-    monkeypatch.setenv("VISUAL", "sed -i s/24h/25h/")
-    shown = json.loads(croncord("job", "edit", "dump", "--json")[1])
-    assert shown.keys().isdisjoint({"autonomous", "unconfirmed_nodes"})
-    assert (shown["version"], node.job("dump").autonomous) == (2, True)
-
-
-def test_the_field_needs_its_feature_level(croncord, node):
-    node.state.level = Rule.AUTONOMOUS_JOBS.level - 1
-    err = croncord("job", "create", "a", "--command", "true", "--every-node", "--autonomous")[2]
-    assert "feature level" in err
 
 
 def test_a_dry_run_refuses_a_change_of_every_node(dump, apply):

@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-from croncord.domain.feature_level import LEVEL, Rule
-
 FILE = "".join(f'[[jobs]]\nname = "{name}"\nscript = "true"\n' for name in "ab")
 
 
@@ -49,10 +47,3 @@ def test_the_cluster_pause_takes_an_end_and_a_note(croncord):
     assert "paused until" in croncord("cluster", "pause", "--for", "2h", "--note", "move")[1]
     assert json.loads(croncord("cluster", "status", "--json")[1])["pause_note"] == "move"
     assert "paused until" in croncord("cluster", "status")[1]
-
-
-def test_no_end_is_sent_to_a_cluster_that_could_ignore_it(croncord, node, monkeypatch):
-    monkeypatch.setattr(Rule.TIMED_PAUSES, "level", LEVEL + 1)
-    status, _, err = croncord("job", "pause", "a", "--for", "2h")
-    assert (status, node.job("a").paused) == (6, False)
-    assert "nothing was changed" in err

@@ -75,12 +75,6 @@ def test_json_and_markdown_have_the_summary(croncord, node, tmp_path):
     assert croncord("job", "apply", "-f", str(tmp_path / "saved.json"))[:2] == (0, "1 unchanged.\n")
 
 
-def test_a_saved_job_has_no_summary_while_a_member_would_reject_it(croncord, node):
-    node.state.level = 6
-    assert "schedule_summary" not in create(croncord, "a", "--schedule", "@daily", "--json")[1]
-    assert "schedule: " in create(croncord, "b", "--schedule", "@daily")[2]
-
-
 def test_a_time_zone_that_this_node_lacks_does_not_hide_the_warnings(croncord, node):
     create(croncord, "a", "--schedule", "@daily", "--node", "absent")
     job = node.state.job_named("a")

@@ -4,11 +4,8 @@ import json
 
 import pytest
 
-from croncord.cli.runs.workflows import _outcome_of_older_server
 from croncord.client import waiting
-from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.operations.runs import FlowView
 from croncord.service.runs import workflow_records
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -64,27 +61,14 @@ def etl(node):
 
 
 @pytest.mark.usefixtures("rollout")
-@pytest.mark.parametrize("server", ["current", "0.3"])
-def test_wait_fails_and_names_the_node_that_failed(run_with, monkeypatch, server):
-    if server == "0.3":
-        monkeypatch.setattr("croncord.web.api.runs.with_outcome", lambda run, _group: run)
-    status, out, _ = run_with("job run rollout --wait", "n2")
-    assert status == 1
-    assert out.startswith("rollout failed on 1 of 2 nodes.\n  n2: failed, run ")
-    assert run_with("job run rollout --wait")[:2] == (0, "rollout succeeded on 2 of 2 nodes.\n")
+def test_wait_continues_while_the_next_node_has_not_started(croncord, node, monkeypatch):
+    seen = []
+    has_ended = waiting._has_ended
 
-
-@pytest.mark.usefixtures("rollout")
-@pytest.mark.parametrize("server", ["current", "0.3"])
-def test_wait_continues_while_the_next_node_has_not_started(croncord, node, monkeypatch, server):
-    if server == "0.3":
-        monkeypatch.setattr("croncord.web.api.runs.with_outcome", lambda run, _group: run)
-    seen, outcome_of = [], waiting.outcome_of
-
-    async def recording(client, run):
-        outcome = await outcome_of(client, run)
-        seen.append(outcome.state)
-        return outcome
+    def recording(run):
+        if has_ended(run):
+            seen.append(run.outcome.state)
+        return has_ended(run)
 
     async def pause_between_nodes(backend):
         active = backend.replica.state.open_runs
@@ -95,7 +79,7 @@ def test_wait_continues_while_the_next_node_has_not_started(croncord, node, monk
         await eventually(lambda: seen)
         await play(backend, "n2")
 
-    monkeypatch.setattr(waiting, "outcome_of", recording)
+    monkeypatch.setattr(waiting, "_has_ended", recording)
     playing = node.start(pause_between_nodes(node.backend))
     status, out, _ = croncord("job", "run", "rollout", "--wait")
     playing.result(HANG_SECONDS)
@@ -154,19 +138,3 @@ def test_a_failed_workflow_is_retried_and_awaited(run_with, croncord, node):
     status, out, _ = run_with(f"run continue {failed} --wait")
     assert status == 0
     assert out.splitlines()[-1].startswith("Workflow succeeded: 2 of 2 steps succeeded")
-
-
-@pytest.mark.parametrize(
-    ("state", "text", "outcome"),
-    [
-        ("succeeded", "", "succeeded"),
-        ("skipped", "", "incomplete"),
-        ("not_started", "users did not run", "incomplete"),
-        ("not_started", "only runs if extract fails", "succeeded"),
-    ],
-)
-def test_the_success_that_an_older_server_reports_is_checked(state, text, outcome):
-    first = {"job": "extract", "state": "succeeded", "text": "", "after": [], "runs": [{}]}
-    second = {"job": "load", "state": state, "text": text, "after": ["extract"], "runs": []}
-    flow = Reply({"state": "succeeded", "parts": [first, second]}, FlowView).value
-    assert _outcome_of_older_server(flow)["outcome"] == outcome

@@ -165,14 +165,14 @@ async def test_verification_needs_an_admin_and_a_chain(member):
     with pytest.raises(Forbidden):
         await member.services.get(AuditVerifier).verify(OPERATOR, [])
     member.replica.state.audit_head = None
-    with pytest.raises(Conflict, match="starts at cluster feature level 4"):
+    with pytest.raises(Conflict, match="no hash chain"):
         await verify(member)
 
 
 ENTRY = AuditEntry(index=7, at=START, by="user:äda", address="::1", action="a.b", subject="c")
 
 
-def test_an_entry_without_a_link_is_stored_as_older_releases_store_it():
+def test_an_entry_without_a_link_is_stored_without_the_chain_field():
     fields = ["index", "at", "by", "address", "action", "subject", "job_id", "detail", "outcome"]
     assert list(msgspec.msgpack.decode(msgspec.msgpack.encode(ENTRY))) == fields
 

@@ -60,17 +60,6 @@ async def test_invalid_business_days_are_refused(api, fields, field):
     assert [it["field"] for it in problem["errors"]] == [field]
 
 
-@pytest.mark.parametrize(
-    "schedule", ["0 9 B * *", "@daily roll next", "@oncalendar daily", "@after-end 1m"]
-)
-async def test_new_syntax_needs_feature_level_4(api, schedule):
-    api.backend.replica.state.level = 3
-    body = {"name": "a", "script": "true", "schedule": schedule}
-    assert (await api.problem("POST", "/api/v1/jobs", json=body))[0] == 409
-    assert not api.backend.replica.state.jobs
-    await api.backend.job(schedule=["0 9 1 FEB *", "@every 5m"])
-
-
 async def test_preview_counts_business_days(api):
     await payroll(api.backend)
     for query, day in {

@@ -7,10 +7,8 @@ import sys
 
 import pytest
 
-from croncord.client.http import Transport
-from croncord.errors import Conflict, Unsupported
+from croncord.errors import Conflict
 from croncord.features.deleted_jobs import deleting
-from croncord.features.deleted_jobs.operations import DELETE_JOBS
 from tests.support.backend.services import ADMIN
 
 pytestmark = pytest.mark.heavy
@@ -103,24 +101,6 @@ def test_purging_leaves_nothing(croncord, node, monkeypatch):
     assert (croncord("job", "purge", "c")[0], len(node.state.deleted_jobs)) == (1, 1)
     assert croncord("job", "purge", "c", "--yes")[:2] == (0, "Purged 1 job.\n")
     assert (len(node.state.deleted_jobs), len(node.state.versions)) == (0, 0)
-
-
-@pytest.mark.parametrize("selection", [["c"], ["a b", "c", "--yes"], ["c", "--purge"]])
-@pytest.mark.parametrize("cause", ["feature level", "old node"])
-def test_no_undo_is_promised_during_an_upgrade(croncord, node, monkeypatch, selection, cause):
-    call = Transport.call
-
-    async def call_old_node(client, operation, *arguments, **options):
-        if operation is DELETE_JOBS:
-            raise Unsupported("no such endpoint")
-        return await call(client, operation, *arguments, **options)
-
-    node.state.level = 4
-    if cause == "old node":
-        monkeypatch.setattr(Transport, "call", call_old_node)
-    status, _, err = croncord("job", "delete", *selection)
-    assert (status, "c" in names(node)) == (0, False)
-    assert ("cannot be undone" in err, "To restore" in err) == (True, False)
 
 
 def test_an_interrupted_deletion_reports_each_job(croncord, node, monkeypatch):

@@ -97,18 +97,6 @@ async def test_a_dependency_prevents_the_whole_bulk_deletion(backend, page_clien
     assert names(backend) == [*NAMES, "g"]
 
 
-async def test_no_undo_is_promised_during_an_upgrade(backend, page_client):
-    backend.replica.state.level = 4
-    question = await page_client.post("/jobs/bulk/delete", all="1")
-    pages = [
-        await question.text(),
-        await page_client.text("/jobs/a/delete"),
-        await delete_all(page_client),
-    ]
-    assert [("cannot be undone" in it, RESTORE in it) for it in pages] == [(True, False)] * 3
-    assert names(backend) == []
-
-
 @pytest.mark.parametrize(
     ("user", "promise"),
     [

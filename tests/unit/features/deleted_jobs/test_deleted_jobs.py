@@ -214,16 +214,6 @@ async def test_only_an_admin_purges_a_job_that_admins_approve(backend, do, state
     assert (len(state.deleted_jobs), len(state.versions)) == (0, 0)
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_no_undo_is_promised_during_an_upgrade(do, state, chain, level):
-    state.level = level
-    for dry_run in (True, False):
-        result = await do("delete", *chain, dry_run=dry_run)
-        assert (result["deletion"], result["restorable"]) == (None, 0)
-        assert result["undo"].startswith("The deletion cannot be undone")
-    assert len(state.jobs) == 0
-
-
 async def test_no_undo_is_promised_beyond_the_limit(do, state, chain, monkeypatch):
     for module in (deleting, deleted_table):
         monkeypatch.setattr(module, "DELETED_JOBS_MAX", 3)

@@ -6,7 +6,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from croncord.domain.feature_level import needed_level
 from croncord.domain.heartbeats import expected_ping
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job
@@ -103,10 +102,6 @@ def test_settings_without_effect_are_rejected_by_name(fields, name):
 
 def test_a_source_does_not_take_one_heartbeat_job_for_another():
     assert work_of(read_job(DUMP)) != work_of(read_job(DUMP | {"name": "other"}))
-
-
-def test_a_heartbeat_job_needs_feature_level_6():
-    assert needed_level(read_job({"name": "dump", "heartbeat": True})) == 6
 
 
 async def test_a_job_is_late_from_the_end_of_its_grace_time_until_a_success(api):

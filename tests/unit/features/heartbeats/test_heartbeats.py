@@ -59,10 +59,10 @@ async def rows(api, job="dump"):
 )
 async def test_each_end_has_a_run_record(api, event, state, exit_code):
     path = await make(api)
-    assert await echo(api, path, "/start") == 204
+    assert await echo(api, path, "/start") == 200
     assert await rows(api) == []
     await api.backend.clock.advance(90)
-    assert await echo(api, path, event) == 204
+    assert await echo(api, path, event) == 200
     (row,) = await rows(api)
     assert (row["state"], row["exit_code"], row["duration_ms"]) == (state, exit_code, 90_000)
     assert (row["trigger"], row["by"], row["node"]) == ("elsewhere", "address:host", None)
@@ -227,7 +227,7 @@ async def test_a_run_that_many_newer_runs_overtook_gets_its_log(api):
 
 async def test_the_end_of_a_large_body_is_kept(api):
     path, body = await make(api), b"x" * 3 * BODY_BYTES_MAX + b"\nlast line\n"
-    assert (await api.ask("POST", f"{path}/1", role=None, data=body)).status == 204
+    assert (await api.ask("POST", f"{path}/1", role=None, data=body)).status == 200
     (row,) = await rows(api)
     assert await log_of(api, row) == gap_marker(len(body) - BODY_BYTES_MAX) + body[-BODY_BYTES_MAX:]
     assert row["log"]["truncated_bytes"] == len(body) - BODY_BYTES_MAX
@@ -258,20 +258,9 @@ async def test_a_failing_log_store_does_not_lose_the_ping(api, monkeypatch):
 
     path = await make(api)
     monkeypatch.setattr(api.backend.logs.local, "begin", fail)
-    assert (await api.ask("POST", f"{path}/1", role=None, data="no space")).status == 204
+    assert (await api.ask("POST", f"{path}/1", role=None, data="no space")).status == 200
     (row,) = await rows(api)
     assert (row["state"], row["excerpt"], await log_of(api, row)) == ("failed", "no space", b"")
-
-
-async def test_below_level_4_results_are_recorded_without_bodies_and_run_ids(api):
-    path, state = await make(api), api.backend.replica.state
-    state.level = 3
-    for event in ("start", "log", "3221225477"):
-        await api.backend.clock.advance(1)
-        assert (await api.ask("POST", f"{path}/{event}?rid=a", role=None, data="x")).status == 200
-    (row,) = await rows(api)
-    assert (row["exit_code"], row["duration_ms"], row["log"]["bytes"]) == (3221225477, 2000, 0)
-    assert not state.external_runs
 
 
 async def test_the_daemon_log_does_not_contain_the_key(api, caplog):

@@ -43,7 +43,7 @@ def text_of(kind, names, hour):
 def run_import(croncord, tmp_path):
     def run(kind, names, hour, *options):
         (tmp_path / "x").write_text(text_of(kind, names, hour))
-        command = ("crontab", "import") if kind == "crontab" else ("import", kind)
+        command = ("import", "cron") if kind == "crontab" else ("import", kind)
         return croncord(*command, str(tmp_path / "x"), "--tz", "UTC", *options)
 
     return run
@@ -131,9 +131,7 @@ async def test_edit_after_the_preview_page_changes_nothing(backend):
             assert versions(backend) == {"x-a": 2, "x-b": 3, "x-c": 1}
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(backend, level):
-    backend.replica.state.level = level
+async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(backend):
     jobs = [job(name, after=[{"job": upstream}]) for name, upstream in ("cb", "ba", "ed", "gf")]
     jobs += [job("a", secrets=["MISSING"]), job("d"), job("f", schedule="bad"), job("unselected")]
     items = await imported(backend, json.dumps(jobs), jobs=tuple("abcdeg"))
@@ -141,17 +139,15 @@ async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(backend, le
     assert {name for name, it in items.items() if it.done} == set(versions(backend)) == set("de")
 
 
-@pytest.mark.parametrize(("level", "name"), [(3, "old"), (4, "new")])
-async def test_pasted_file_renames_a_job_at_feature_level_4(backend, level, name):
-    backend.replica.state.level = level
+async def test_pasted_file_renames_a_job(backend):
     await imported(backend, json.dumps(job("old")))
     [job_id] = backend.replica.state.jobs
     text = json.dumps([job("new", renamed_from="old"), job("other")])
     item = (await imported(backend, text))["new"]
-    assert (item.change, item.done, bool(item.refused)) == ("update", level == 4, level == 3)
+    assert (item.change, item.done, bool(item.refused)) == ("update", True, False)
     assert not any(it.done for it in (await imported(backend, text)).values())
-    assert backend.replica.state.jobs[job_id].name == name
-    assert set(versions(backend)) == {name, "other"}
+    assert backend.replica.state.jobs[job_id].name == "new"
+    assert set(versions(backend)) == {"new", "other"}
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "json"])
@@ -196,7 +192,7 @@ def test_a_job_that_was_moved_into_a_container_stays_there(
 
     def by_command(hour):
         (tmp_path / "x").write_text(with_docker_run(kind, hour))
-        verb = ("crontab", "import") if kind == "crontab" else ("import", kind)
+        verb = ("import", "cron") if kind == "crontab" else ("import", kind)
         status, out, err = croncord(*verb, str(tmp_path / "x"), "--tz", "UTC")
         assert status == 0, out + err
         return out

@@ -80,10 +80,3 @@ def test_a_container_without_a_command_runs_its_image(import_dkron, node):
 def test_an_import_does_not_move_a_host_job_into_a_container(import_dkron):
     import_dkron(SHELL)
     assert "runs on the host" in import_dkron(docker(command="a"))[0]["refused"]
-
-
-def test_below_level_4_only_the_container_job_is_rejected(import_dkron, node):
-    node.state.level = 3
-    items = import_dkron(docker(command="a"), SHELL | {"name": "b"})
-    assert [bool(it["refused"]) for it in items] == [True, False]
-    assert [it.name for it in node.state.jobs.values()] == ["b"]

@@ -206,7 +206,7 @@ def test_an_imported_job_is_recognized_after_its_description_was_edited(croncord
 
 def test_a_job_that_came_from_a_crontab_is_not_taken_for_one_of_dkron(croncord, node, tmp_path):
     (tmp_path / "lines").write_text("0 1 * * * /opt/backup.sh\n")
-    croncord("crontab", "import", str(tmp_path / "lines"), "--tz", "UTC")
+    croncord("import", "cron", str(tmp_path / "lines"), "--tz", "UTC")
     assert node.job("lines-backup").schedule == ("0 1 * * *",)
     _, out, _ = croncord("import", "dkron", DKRON, "--prefix", "lines-")
     assert (

@@ -225,7 +225,7 @@ TIMER = (
 
 @pytest.fixture
 def unprivileged(backend):
-    """All nodes run as `croncord`, and report only that, like release 0.4.0."""
+    """All nodes run as `croncord`, and report only that."""
     own = (replace(vitals(it, backend.clock.now()), daemon_user="croncord") for it in ("n1", "n2"))
     backend.node_reports = [NodeReport(vitals=it, age_seconds=0, clock_offset_ms=0) for it in own]
 

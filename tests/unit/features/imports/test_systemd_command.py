@@ -195,11 +195,3 @@ async def test_limited_account_cannot_import_a_command_that_runs_as_root(backend
         request = JobImport(body=ImportWish(text=LISTING + lines, tags=("web",)))
         [item] = (await backend.imports.import_jobs(caller, request)).items
         assert item.done == is_allowed, item.refused
-
-
-@pytest.mark.parametrize("options", [["--dry-run"], []])
-def test_calendar_timer_needs_feature_level_4(run, node, options):
-    node.state.level = 3
-    status, out, _ = run("backup", *options)
-    assert (status, paused(node)) == (1, {})
-    assert "feature level" in out

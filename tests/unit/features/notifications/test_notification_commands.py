@@ -51,7 +51,7 @@ def test_commands_warn_until_a_channel_receives_failures(croncord, node):
 def test_settings_are_changed_one_by_one(croncord, node, tmp_path):
     croncord("notification", "set-channel", "mail", "email", "--to", "ops@example.com")
     croncord(
-        *("notification", "settings", "--channel", "mail", "--on", "failure", "--no-no-quorum"),
+        *("notification", "settings", "--channel", "mail", "--on", "failure", "--no-quorum-alarm"),
         *("--smtp-host", "mail.example.com", "--smtp-sender", "cron@example.com"),
         *("--smtp-username", "cron", "--smtp-password-file", address(tmp_path, "open-sesame")),
     )
@@ -73,10 +73,9 @@ def test_settings_are_changed_one_by_one(croncord, node, tmp_path):
     routes = ("--route", "tag:db=mail", "--route", "etl-=mail")
     assert "tag:db=mail, etl-=mail" in croncord("notification", "settings", *routes)[1]
     assert croncord("notification", "settings", "--route", "db")[0] == 2
-    for option in ("--no-quorum-alarm", "--no-quorum", "--no-no-quorum"):
-        for given, told in {"--quorum-alarm": True, option: False}.items():
-            assert croncord("notification", "settings", given)[0] == 0
-            assert node.state.notify_rule.no_quorum is told
+    for option, is_on in {"--quorum-alarm": True, "--no-quorum-alarm": False}.items():
+        assert croncord("notification", "settings", option)[0] == 0
+        assert node.state.notify_rule.no_quorum is is_on
     croncord("notification", "settings", "--channel", "none", "--no-heartbeat")
     assert len(node.state.notify_rule.routes) == 2
     croncord("notification", "settings", "--route", "none")

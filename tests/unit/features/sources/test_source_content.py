@@ -216,23 +216,3 @@ async def test_failed_commit_applies_once_another_source_gives_up_the_job(backen
     shop.push(report=None, kept="")
     await shop.poll()
     assert (await other.poll()).state == "synced"
-
-
-@pytest.mark.full
-async def test_sources_work_below_feature_level_5(backend):
-    backend.replica.state.level = 4
-    shop = await GitSource(backend).create(prune=True, prune_limit=0)
-    shop.push(a='after = ["missing"]')
-    await shop.poll()
-    await backend.services.jobs.patch(ADMIN.overriding("outage"), "a", {"script": "false"})
-    held = shop.push(a=None)
-    await shop.poll()
-    push_unrelated(shop)
-    assert (await shop.poll()).state == "held"
-    assert (await shop.sync(commit=held, allow_deletes=True)).source.state == "synced"
-    push_unrelated(shop)
-    assert (await shop.poll()).state == "synced"
-    shop.push(b="")
-    assert (await shop.sync(commit=shop.first)).source.state == "pinned"
-    with pytest.raises(Conflict, match="level 5"):
-        await shop.set(exclude=("a",))

@@ -50,15 +50,6 @@ async def test_rejected_form_does_not_return_credentials(
     assert (await shop.show()).state == "synced"
 
 
-@pytest.mark.parametrize("level", [4, 5])
-async def test_exclude_is_disabled_while_a_member_could_ignore_it(page_client, backend, level):
-    await page_client.sign_in()
-    backend.replica.state.level = level
-    page = await page_client.text("/new-source")
-    disabled = page.partition(" disabled>")[2].partition("</fieldset>")[0]
-    assert ('name="exclude"' in disabled) == (level == 4)
-
-
 @pytest.mark.full
 async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, shop, backend):
     shown = shop.push(report=None, other="")

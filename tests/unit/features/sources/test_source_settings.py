@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.errors import Conflict, Invalid, VersionChanged
+from croncord.errors import Invalid, VersionChanged
 from croncord.features.secrets.key_rotation import reseal
 from croncord.features.sources.credentials import stored_remote
 from croncord.features.sources.git import GitError
@@ -64,10 +64,3 @@ async def test_rotation_re_encrypts_the_credential(backend):
 async def test_invalid_name_is_rejected(backend):
     with pytest.raises(Invalid, match="name: must have"):
         await GitSource(backend, "-shop").set()
-
-
-async def test_sources_need_feature_level_4(backend):
-    backend.replica.state.level = 3
-    with pytest.raises(Conflict, match="level 4"):
-        await GitSource(backend).set()
-    assert not SOURCES.of(backend.replica.state)

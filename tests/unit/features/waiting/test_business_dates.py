@@ -3,10 +3,11 @@
 from datetime import date, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
-from croncord.errors import Conflict, Invalid
+from croncord.errors import Invalid
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.jobs import JobQuery
 from tests.support.backend.planner import planner_backend
@@ -88,23 +89,20 @@ NEW_YORK_CLOSE = "@oncalendar *-*~1 20:00 America/New_York"
 
 
 @pytest.mark.parametrize(
-    ("schedule", "level", "day"),
+    ("schedule", "day"),
     [
-        ([NEW_YORK_CLOSE], 5, "2025-11-30"),
-        ([NEW_YORK_CLOSE, "@oncalendar *-01-02 9:00 America/New_York"], 5, "2025-11-30"),
+        ([NEW_YORK_CLOSE], "2025-11-30"),
+        ([NEW_YORK_CLOSE, "@oncalendar *-01-02 9:00 America/New_York"], "2025-11-30"),
         (
             [
                 "@rrule DTSTART;TZID=America/New_York:20250131T200000 RRULE:FREQ=MONTHLY;BYMONTHDAY=-1"
             ],
-            5,
             "2025-11-30",
         ),
-        ([NEW_YORK_CLOSE], 4, "2025-12-01"),
     ],
 )
-async def test_the_date_is_in_the_time_zone_of_the_schedule(backend, schedule, level, day):
+async def test_the_date_is_in_the_time_zone_of_the_schedule(backend, schedule, day):
     await backend.job("a", schedule=schedule)
-    backend.state.level = level
     since, until = (datetime.fromisoformat(f"2025-{it}-05T00:00Z") for it in (11, 12))
     await backend.services.get(BackfillService).start(ADMIN, "a", since=since, until=until)
     assert dates(backend, "a") == [date.fromisoformat(day)]
@@ -149,16 +147,12 @@ async def test_an_idempotency_key_covers_the_date(backend):
         await backend.start("a", business_date="2024-03-01", idempotency_key="k")
 
 
-async def test_below_level_4_the_date_is_derived_and_cannot_be_set(backend):
+async def test_a_stored_run_without_a_date_gets_that_of_the_job_s_time_zone(backend):
     await backend.job("a", timezone="Pacific/Auckland")
-    backend.state.level = 3
     run_id = await backend.start("a")
+    backend.state.open_runs[run_id] = replace(backend.state.open_runs[run_id], business_date=None)
     await backend.end("a")
     assert (await backend.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
-    with pytest.raises(Conflict):
-        await backend.start("a", business_date="2024-02-29")
-    for backend.state.level in (3, 4):
-        await backend.wait(1)
-        await backend.services.reruns.rerun(ADMIN, run_id)
-    # The first rerun got its date when it was assigned, at level 4.
-    assert dates(backend, "a") == [None, TODAY + DAY, TODAY + DAY]
+    await backend.wait(1)
+    await backend.services.reruns.rerun(ADMIN, run_id)
+    assert dates(backend, "a") == [None, TODAY + DAY]

@@ -318,17 +318,6 @@ async def test_an_inbox_is_complete_once_it_has_found_no_further_file(backend, a
     assert await ran(backend) == ["report"]
 
 
-async def test_a_wait_from_feature_level_4_finishes_once(backend):
-    await workflow(backend, {"schedule": TWICE})
-    backend.state.level = 4
-    await backend.start("report")
-    backend.state.level = 5
-    for _ in range(2):
-        await backend.wait(HOUR)
-        last = await ran(backend)
-    assert last == ["extract", "load", "report"]
-
-
 @pytest.mark.parametrize(
     ("extract", "report", "expected"),
     [

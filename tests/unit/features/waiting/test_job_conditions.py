@@ -16,7 +16,6 @@ from croncord.operations.runs import KillBody, RunKill, RunRef
 from croncord.service import Caller
 from croncord.service.jobs.why import WhyService
 from croncord.service.runs.overdue import stranded_runs
-from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.restoring import RestoreParameters, Restoring
 from croncord.state.waiting import date_results, progress
 from tests.support.backend.planner import planner_backend
@@ -412,14 +411,6 @@ async def test_a_restore_skips_waiting_runs_and_forgets_results(backend):
     steps = Restoring(backend.state, parameters, history).steps()
     assert [run.reason for step in steps for run in step] == ["restored"]
     assert not date_results.RESULTS.of(backend.state)
-
-
-async def test_waiting_needs_feature_level_4(backend):
-    backend.state.level = 3
-    with pytest.raises(NeedsUpgrade):
-        await jobs(backend)
-    with pytest.raises(NeedsUpgrade):
-        await release(backend, await backend.start("load", wait_for=False))
 
 
 @pytest.mark.parametrize("items", [[], ["eu", "us"]])

@@ -2,18 +2,13 @@
 
 from datetime import date, timedelta
 
-import msgspec
 import pytest
 
-from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
 from croncord.features.backfills.service import BackfillService
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations.jobs import JobQuery
 from croncord.operations.runs import RunRef
-from croncord.state.apply import apply
-from croncord.state.cluster.feature_level import NeedsUpgrade
-from croncord.state.jobs import PutJob
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -131,16 +126,9 @@ async def test_a_job_that_waits_for_itself_can_be_renamed_and_deleted(backend):
     backend.state.check()
 
 
-async def test_waiting_for_itself_needs_an_alert_and_feature_level_5(backend):
+async def test_waiting_for_itself_needs_an_alert(backend):
     with pytest.raises(Invalid, match="without an alert"):
         await backend.job("totals", wait_expired="skip", **ITSELF)
-    backend.state.level = 4
-    with pytest.raises(NeedsUpgrade):
-        await backend.job("totals", **ITSELF)
-    # An older node proposes this, and refuses it.
-    spec = msgspec.convert({"name": "totals", "script": "true", **ITSELF}, JobSpec)
-    outcome = apply(backend.state, PutJob(at=NOON, job_id="new", spec=spec, next_due=None))
-    assert outcome.refusal.message == "would create a dependency cycle: totals after totals"
 
 
 async def test_a_backfill_of_a_job_that_waits_for_itself_runs_one_date_at_a_time(backend):

@@ -233,8 +233,6 @@ async def test_job_starts_when_ci_passes_on_main(api, sender, pattern, payload, 
     values = [run.environment[f"WEBHOOK_{it}"] for it in ("ACTION", "BRANCH", "COMMIT")]
     assert values == [action, "main", COMMIT]
     assert (await api.get(ADDRESSES))["items"][0]["warnings"] == []
-    api.backend.replica.state.level = 4
-    assert "ignore CI results" in (await api.get(ADDRESSES))["items"][0]["warnings"][0]
 
 
 async def test_gitlab_tag_filter_needs_no_event_filter(api):
@@ -377,14 +375,6 @@ async def test_generic_webhook_cannot_set_event_variables(api):
 async def test_options_that_could_never_apply_are_rejected(api, fields, wrong):
     await api.backend.job("deploy")
     assert await api.wrong_fields("POST", ADDRESSES, json={"name": "x"} | fields) == [wrong]
-
-
-@pytest.mark.parametrize("option", [{"sender": "github"}, {"respect_pauses": True}])
-async def test_new_options_need_feature_level_4(api, option):
-    await api.backend.job("deploy")
-    api.backend.replica.state.level = 3
-    assert (await api.problem("POST", ADDRESSES, json={"name": "x"} | option))[0] == 409
-    assert (await api.ask("POST", ADDRESSES, json={"name": "x"})).status == 201
 
 
 async def test_form_creates_a_github_webhook_and_keeps_the_input_after_an_error(

@@ -15,7 +15,7 @@ def post(url):
 
 
 @pytest.mark.parametrize(
-    ("options", "does", "status"), [((), "webhook", 202), (("--report",), "ping URL", 204)]
+    ("options", "does", "status"), [((), "webhook", 202), (("--report",), "ping URL", 200)]
 )
 def test_a_url_is_printed_alone_and_listed_until_it_is_revoked(
     croncord, node, options, does, status

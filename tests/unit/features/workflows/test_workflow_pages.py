@@ -20,10 +20,9 @@ ALL_LEVELS = pytest.mark.parametrize("backend", [3, 4], indirect=True)
 
 
 @pytest.fixture
-async def backend(request):
+async def backend():
     with fast_directory() as path:
         backend = await Backend.open(path, clock=ManualClock(datetime(2026, 3, 2, tzinfo=UTC)))
-        backend.replica.state.level = getattr(request, "param", backend.replica.state.level)
         yield backend
         await backend.close()
 

@@ -376,7 +376,7 @@ async def test_a_token_counts_as_its_creator(backend, way):
     assert states(backend, "deploy") == ["running"]
 
 
-async def test_tokens_from_before_the_upgrade_count_as_their_creators(backend):
+async def test_stored_tokens_with_only_a_creator_count_as_their_creators(backend):
     await backend.job("deploy", approver="operator")
     for name, creator in (("first", ADMIN.name), ("second", "token:first")):
         backend.state.tokens[name] = Token(

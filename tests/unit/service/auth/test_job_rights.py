@@ -207,17 +207,6 @@ async def test_join_does_not_start_without_its_deleted_upstream_job(backend, job
     assert not await starts_downstream(backend)
 
 
-@pytest.mark.usefixtures("workflow")
-async def test_dependencies_follow_the_old_rule_below_level_4(backend, jobs):
-    backend.replica.state.level = 3
-    await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
-    await jobs.patch(operator("team-a"), "grab", {"tags": ["team-a", "nightly"]})
-    assert saved(backend).rights == JobRights()
-    assert await starts_downstream(backend)
-    with pytest.raises(Conflict, match="a job that you cannot access depends on 'exp'"):
-        await jobs.delete(TEAM_B, "exp")
-
-
 # Unix users
 
 

@@ -16,7 +16,6 @@ from croncord.features.waiting.service import ReleaseService
 from croncord.operations.runs import RunKill, RunRef
 from croncord.service import Caller
 from croncord.service.runs.input_files import InputFile
-from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.tables import deleted_table
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -276,12 +275,4 @@ async def cancel_backfill(backend):
 
 async def test_canceling_a_backfill_kills_only_the_steps_that_the_caller_can_run(cancel_backfill):
     assert await cancel_backfill(TEAM_A) == {"load": False, "report": True}
-    assert await cancel_backfill(ADMIN) == {"load": True, "report": True}
-
-
-async def test_a_kill_that_must_spare_a_step_needs_level_7(backend, cancel_backfill):
-    backend.state.level = 6
-    with pytest.raises(NeedsUpgrade):
-        await cancel_backfill(TEAM_A)
-    assert await cancel_backfill(TEAM_A, kill=False) == {"load": False, "report": False}
     assert await cancel_backfill(ADMIN) == {"load": True, "report": True}

@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.errors import Conflict, Invalid
+from croncord.errors import Invalid
 from croncord.operations.jobs import JobQuery
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
@@ -28,17 +28,6 @@ async def test_active_job_has_its_parameters_and_no_warning(backend):
 async def test_other_schedules_are_refused(backend):
     with pytest.raises(Invalid, match="@after-end"):
         await backend.job(schedule=[SCHEDULE, "@daily"])
-
-
-@pytest.mark.parametrize(
-    "fields",
-    [{"schedule": SCHEDULE}, {"exit_codes": {"warning": [24]}}, {"notify": {"on": ["warning"]}}],
-)
-async def test_refused_below_feature_level_4(backend, fields):
-    backend.state.level = 3
-    with pytest.raises(Conflict):
-        await backend.job(**fields)
-    assert not backend.state.jobs
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from msgspec import to_builtins
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
-from croncord.errors import Conflict, CronCordError, Invalid
+from croncord.errors import CronCordError, Invalid
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery
@@ -69,9 +69,10 @@ async def test_all_checks_agree_with_saving(backend, caller, fields, message):
     assert not report.valid
 
 
-async def test_a_feature_of_a_later_cluster_feature_level_is_refused(backend):
-    backend.replica.state.level = 1
-    (checked,) = await check(backend, job("x", parameters=[{"name": "A"}]))
+async def test_a_feature_of_a_later_cluster_feature_level_is_refused(backend, monkeypatch):
+    monkeypatch.setattr("croncord.state.cluster.feature_level.needed_level", lambda _command: 8)
+    backend.replica.state.level = 7
+    (checked,) = await check(backend, job("x"))
     assert checked.status == 409
     assert "This feature needs" in checked.error
 
@@ -146,13 +147,6 @@ async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(backend):
     jobs, state = backend.services.jobs, backend.replica.state
     with pytest.raises(Invalid, match="new after report after a job that you cannot access after"):
         await jobs.patch(TEAM, "ours", {"name": "new", "after": [{"job": "report"}]})
-    state.level = 3
-    report = await jobs.checks.validate(TEAM, JobFields(body=ours | {"name": "new"}))
-    with pytest.raises(Conflict, match="a job that you cannot access depends on 'ours'"):
-        await jobs.patch(TEAM, "ours", {"name": "new"})
-    assert not report.valid
-    assert "theirs" not in str(report)
-    state.level = 4
     assert (await jobs.checks.validate(TEAM, JobFields(body=ours | {"name": "new"}))).valid
     assert "theirs" not in str(await jobs.patch(TEAM, "ours", {"name": "new"}))
     assert state.job_named("theirs").spec.after[0].job == "new"

@@ -45,12 +45,6 @@ async def test_response_to_a_save_has_the_warning(api, method, path, body):
     assert (fixed.status, "warnings" in await fixed.json()) == (200, False)
 
 
-async def test_old_cli_gets_no_field_that_it_does_not_know(api):
-    headers = {"User-Agent": "croncord/0.1.0"}
-    answer = await api.ask("PUT", "/api/v1/jobs/a", json={"script": BROKEN}, headers=headers)
-    assert (answer.status, "warnings" in await answer.json()) == (201, False)
-
-
 @pytest.mark.parametrize("dry_run", [True, False])
 async def test_bulk_edit_warns(api, dry_run):
     await api.backend.job()
@@ -103,7 +97,7 @@ def test_commands_warn(croncord, node, tmp_path):
     ):
         status, _, err = croncord("job", *command.split())
         assert (status, WARNING in err) == (0, True), command
-    assert "Script, line" in croncord("crontab", "import", str(crontab), "--any-node")[2]
+    assert "Script, line" in croncord("import", "cron", str(crontab), "--any-node")[2]
 
 
 def test_dry_run_with_a_read_only_token_warns(croncord, node, tmp_path, monkeypatch):

@@ -49,9 +49,7 @@ async def test_an_acknowledged_weekly_job_is_unhealthy_until_it_succeeds(backend
     assert (await scrape(backend))["job_problems"] == []
 
 
-@pytest.mark.parametrize("level", [4, 7])
-async def test_a_lost_run_has_its_state(backend, level):
-    backend.replica.state.level = level
+async def test_a_lost_run_has_its_state(backend):
     await backend.job()
     run_id = (await backend.run()).id
     await backend.launch(run_id)

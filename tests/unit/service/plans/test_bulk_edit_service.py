@@ -79,7 +79,6 @@ async def test_repeated_edit_changes_nothing(backend):
     assert (results(report), report.items[0].error, commands) == (["unchanged"], None, [])
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @pytest.mark.parametrize(
     ("bad", "status"),
     [
@@ -89,15 +88,14 @@ async def test_repeated_edit_changes_nothing(backend):
         (BulkTarget(job="c", patch={"colour": "red"}), 422),
     ],
 )
-async def test_one_rejected_job_stops_an_edit_with_a_patch(backend, bad, status, level):
-    backend.replica.state.level = level
+async def test_one_rejected_job_stops_an_edit_with_a_patch(backend, bad, status):
     report = await edit(backend, "a", "b", bad, patch=OWNER)
     assert (results(report), report.items[2].status) == (["planned", "planned", "rejected"], status)
     assert all(it.error for it in report.items)
     assert values(backend, "owner") == [""] * 3
 
 
-async def test_edit_without_a_patch_skips_a_rejected_job_as_in_release_0_4(backend):
+async def test_edit_without_a_patch_skips_a_rejected_job(backend):
     commands = intercept(backend)
     stale = BulkTarget(job="b", version=7)
     report = await edit(backend, "a", stale, "c", changes=BulkChanges(**OWNER))
@@ -121,9 +119,7 @@ async def test_patch_that_is_too_large_for_all_jobs_together_is_refused(backend)
         await edit(backend, *"a" * 200, patch={"script": "#" * 200_000}, dry_run=True)
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_concurrent_pause_is_kept(backend, level):
-    backend.replica.state.level = level
+async def test_concurrent_pause_is_kept(backend):
     intercept(backend, lambda: backend.services.jobs.pause(ADMIN, "c"))
     assert results(await edit(backend, patch=OWNER)) == ["updated"] * 3
     assert values(backend, "paused") == [False, False, True]

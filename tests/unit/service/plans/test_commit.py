@@ -14,7 +14,6 @@ from croncord.service.events import sees_event
 from croncord.service.idempotency import RepeatableRequest, repeatable
 from croncord.service.plans import staging
 from croncord.service.plans.commit import Delete, Save, commit_changes
-from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.plans.batch import ApplyJobs
 from croncord.state.plans.staging import STAGED, StagePart
@@ -201,7 +200,7 @@ async def test_leader_discards_only_abandoned_parts(backend):
     assert list(STAGED.of(backend.state)) == ["-299"]
 
 
-async def test_role_limits_and_feature_level_are_checked_before_anything_is_proposed(backend):
+async def test_role_and_limits_are_checked_before_anything_is_proposed(backend):
     index = backend.replica.status().applied_index
     with pytest.raises(Forbidden):
         await commit(backend, save("a"), caller=VIEWER)
@@ -209,9 +208,6 @@ async def test_role_limits_and_feature_level_are_checked_before_anything_is_prop
         await commit(backend, *[save("a")] * (CHANGES_MAX + 1))
     with pytest.raises(TooLarge, match="MiB in total"):
         await commit(backend, *[save("a", script="#" * 200_000)] * 90)
-    backend.state.level = 3
-    with pytest.raises(NeedsUpgrade):
-        await commit(backend, save("a"))
     assert backend.replica.status().applied_index == index
 
 

@@ -345,13 +345,6 @@ async def test_unknown_run_times_are_not_shown(backend):
     assert (spread.gained.count, spread.gained.first, after_end) == (7, [], None)
 
 
-async def test_feature_level_3_allows_only_planning(backend):
-    backend.replica.state.level = 3
-    result = await plan(backend, job("a"), job("b", wait_for=[{"job": "a"}]))
-    assert [(it.job, it.status) for it in result.errors] == [("b", 409)]
-    with pytest.raises(Conflict, match="feature level 4"):
-        await apply(backend)
-    with pytest.raises(Conflict, match="feature level 4"):
-        await backend.services.users.create_token(ADMIN, {"name": "ci", "scopes": ["plan"]})
+async def test_a_token_stores_a_repeated_scope_once(backend):
     token = await backend.services.users.create_token(ADMIN, {"name": "ci", "scopes": ["run"] * 5})
     assert token.scopes == ["run"]

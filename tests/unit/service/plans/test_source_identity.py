@@ -3,7 +3,6 @@
 import pytest
 
 from croncord.domain.deleted_job import KEPT_FOR
-from croncord.features.webhooks.service import WebhookService
 from croncord.state.deleted_jobs import PurgeJobs
 from croncord.state.sources.managed_jobs import FORMER_NAMES, VERSION_COMMITS
 from croncord.state.tables.job_versions import VERSIONS_KEPT
@@ -64,7 +63,7 @@ async def test_former_name_outlasts_the_versions(backend, shop):
     assert paused_jobs(backend) == {"a": shop.job_id}
 
 
-async def test_rename_from_before_the_upgrade_can_be_reverted(backend, shop):
+async def test_rename_that_only_versions_show_can_be_reverted(backend, shop):
     await shop.sync(B, KEEP)
     FORMER_NAMES.of(backend.replica.state).clear()
     await shop.sync(A, KEEP)
@@ -131,28 +130,6 @@ async def test_copy_of_a_hand_made_job_is_held_and_a_confirmation_warns(backend)
     assert item.warnings == ["Job 'a' does the same work. Delete it if only one should run."]
     await shop.sync(B, manual=True)
     assert [(it.id, it.name) for it in backend.replica.state.jobs.values()] == [(created.id, "b")]
-
-
-async def test_pruning_during_an_upgrade_warns_that_it_is_final(backend):
-    shop = await SampleSource.add(backend, prune=True)
-    await shop.sync(A, KEEP)
-    backend.replica.state.level = 4
-    planned = await shop.plan(KEEP)
-    assert "cannot be undone" in planned.plan.items[-1].warnings[0]
-    assert not planned.held
-
-
-@pytest.mark.parametrize("has", ["pause", "webhook"])
-async def test_pruning_during_an_upgrade_is_held_if_git_cannot_undo_it(backend, has):
-    shop = await SampleSource.add(backend, prune=True)
-    await shop.sync(A, KEEP)
-    if has == "pause":
-        await backend.services.jobs.pause(ADMIN, "a")
-    else:
-        await backend.services.get(WebhookService).create(ADMIN, "a", {"name": "ci"}, "")
-    backend.replica.state.level = 4
-    assert (await shop.plan(KEEP)).held.startswith("job 'a' would lose its pause or webhooks")
-    assert not (await shop.plan(KEEP, allow_deletes=True)).held
 
 
 async def test_pause_action_outlasts_the_pause_in_the_file(backend):

@@ -186,12 +186,6 @@ async def test_steps_of_the_clock_do_not_count_for_what_they_can_cause(leader, c
         assert await leader.skips(days=1) == []
 
 
-async def test_nothing_is_stored_while_an_older_release_may_be_a_member(leader, monkeypatch):
-    monkeypatch.setattr(type(leader.state), "has", lambda _state, rule: rule.applies_at(6))
-    leader.report(disk=96)
-    assert await leader.skips(days=2) == []
-
-
 async def test_a_disk_that_hovers_at_its_limit_alerts_once_and_stays_acknowledged(leader):
     leader.report(disk=96)
     await leader.skips(days=2)

@@ -4,7 +4,6 @@ import pytest
 
 from croncord.errors import Invalid
 from croncord.operations import failures as ops
-from croncord.operations.problems import EFFECT_UNTIL_UPGRADE, report_effect
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.state.failures import recording
 from tests.support.backend.planner import planner_backend
@@ -87,13 +86,6 @@ async def test_a_repeat_is_owed_to_its_workflow_run_until_it_is_acknowledged_its
     await acknowledge(backend)
     assert (await backend.outcome(again.id))[0] == "succeeded"
     assert [it.note for it in await listed(backend, acknowledged=True)] == ["INC-7"]
-
-
-async def test_during_an_upgrade_the_reply_promises_nothing_new(backend):
-    await fail(backend)
-    backend.state.level = 6
-    report = await backend.services.get(FailureActions).acknowledge(ADMIN, change())
-    assert report_effect(report.results) == EFFECT_UNTIL_UPGRADE
 
 
 async def test_only_an_acknowledgment_takes_a_note(backend):

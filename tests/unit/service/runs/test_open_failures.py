@@ -18,14 +18,12 @@ from croncord.service.jobs.tags import TagService
 from croncord.service.runs import reruns, workflow_records
 from croncord.service.runs.context import RunContextService
 from croncord.service.runs.failure_actions import FailureActions
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.failures import recording
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON, Cluster, attention
-from tests.support.state.snapshots import through_snapshot
 
 DAY = timedelta(days=1)
 TODAY, LAST_WEEK = "2026-11-24", "2026-11-17"
@@ -481,22 +479,3 @@ async def test_an_entry_says_when_its_inputs_are_gone(backend, monkeypatch):
     (failure,) = await failures(backend)
     assert failure.work == f"business date {LAST_WEEK}"
     assert await rerun(backend, job="load") == [failure.cannot_rerun] != [""]
-
-
-async def test_the_table_starts_from_the_results_of_feature_level_4(backend):
-    backend.state.level = 4
-    for name in ("load", "known", "fine"):
-        await backend.job(name)
-        await ran(backend, "failed", name)
-    await ran(backend, "succeeded", "fine")
-    await acknowledge(backend, job="known")
-    await backend.clock.advance(3 * 86400)
-    before, sent = await failures(backend), len(backend.state.deliveries)
-    assert [it.job for it in before] == ["load"]
-    await backend.do(RaiseLevel(at=backend.clock.now(), term=backend.state.term, level=5))
-    assert await failures(backend) == before
-    assert [it.job for it in await failures(backend, acknowledged=True)] == ["known"]
-    assert len(backend.state.deliveries) == sent
-    assert through_snapshot(backend.state).digest() == backend.state.digest()
-    await ran(backend, "succeeded")
-    assert kinds(backend) == ["failure", "recovery"]

@@ -3,7 +3,6 @@
 import pytest
 
 from croncord.domain.audit.entry import AuditFilter
-from croncord.domain.feature_level import needed_level
 from croncord.errors import Invalid
 from croncord.node.agent.inputs import Inputs, attempt_environment, given_secrets
 from croncord.node.vault import SecretVault
@@ -61,12 +60,11 @@ async def test_what_is_not_given_has_its_default_also_on_a_schedule(backend):
         {"name": "NOTE"},
         {"name": "KEY", "kind": "secret"},
     ]
-    job = await backend.job("report", parameters=asked, environment={"A": "1"})
+    await backend.job("report", parameters=asked, environment={"A": "1"})
     usual = {"A": "1", "REGION": "eu", "NOTE": "", "KEY": ""}
     assert given(backend, await backend.services.jobs.run(OPERATOR, "report")) == usual
     other = await backend.services.jobs.run(OPERATOR, "report", environment={"REGION": "us"})
     assert given(backend, other) == {**usual, "REGION": "us"}
-    assert needed_level(backend.replica.state.jobs[job.id]) == 2
 
 
 @pytest.mark.parametrize(

@@ -449,8 +449,7 @@ async def test_the_step_of_a_removed_node_is_not_rerun_on_the_other_nodes(backen
         await backend.services.reruns.rerun(ADMIN, step.id)
 
 
-async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(backend):
-    backend.state.level = 3
+async def test_a_rerun_of_a_workflow_repeats_its_failures_with_its_values(backend):
     await backend.job("start", parameters=DRY_RUN)
     for name in ("left", "right"):
         await backend.job(name, after=after("start"))
@@ -461,7 +460,6 @@ async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(
     await backend.end("either", "failed")
     await backend.end_all()
     assert (await backend.outcome(run))[0] == "failed"
-    backend.state.level = 4
     await backend.services.reruns.rerun(ADMIN, run)
     await backend.schedule()
     assert (await backend.end_all())[-1].environment == {"DRY_RUN": "true"}

@@ -129,12 +129,6 @@ async def test_etag_of_a_deleted_job_does_not_match_its_successor(api, method, p
     assert await change(new, "d") == await change(new, "d") < 300
 
 
-async def test_etag_is_a_number_while_older_members_may_receive_it(api):
-    await api.backend.job()
-    api.backend.replica.state.level = 5
-    assert (await api.ask("GET", f"{JOBS}/backup")).headers["ETag"] == '"1"'
-
-
 async def test_if_none_match_star_only_creates(api):
     star = {"If-None-Match": "*", "Idempotency-Key": "k1"}
     made = await api.ask("PUT", f"{JOBS}/x", headers=star, json={"script": "a\n"})

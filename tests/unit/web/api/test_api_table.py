@@ -257,7 +257,7 @@ async def test_invalid_requests_are_refused_and_change_nothing(api, endpoint):
     await check_wrong_methods(api, endpoint, path)
     if not endpoint.is_lenient:
         assert "lmit" in await api.wrong_fields(endpoint.method, path, params={"lmit": "1"})
-    if endpoint.body not in (None, bytes) and not endpoint.had_no_body:  # see test_api_jobs.py
+    if endpoint.body not in (None, bytes):
         await check_invalid_bodies(api, endpoint, path)
     assert api.backend.replica.state.digest() == before
 

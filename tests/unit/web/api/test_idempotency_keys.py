@@ -32,10 +32,9 @@ FIRST = {
 }
 
 
-@pytest.fixture(params=[4, 3], ids=["with digests", "during an upgrade"])
-async def state(api, request):
+@pytest.fixture
+async def state(api):
     await api.backend.job("deploy", parameters=PARAMETERS, environment={"REGION": "eu"})
-    api.backend.replica.state.level = request.param
     return api.backend.replica.state
 
 
@@ -72,7 +71,7 @@ async def test_any_difference_in_a_run_request_is_rejected(api, state):
     reordered = {"DRY": "true", "TOKEN": "hunter2", "STAGE": "test"}
     assert await started(api, json=FIRST | {"parameters": reordered}) == first
     assert list(state.open_runs) == [first]
-    assert bool(state.request_digests) == (state.level >= 4)
+    assert state.request_digests
 
 
 async def test_a_retry_survives_an_edit_of_the_job(api, state):
@@ -166,15 +165,6 @@ async def test_raw_bodies_and_preconditions_are_compared(api):
     assert (await api.ask("PUT", path, headers=KEY, data=b"one\n")).status == 200
     await assert_rejected(api, "PUT", path, data=b"two\n")
     await assert_rejected(api, "PUT", path, headers=KEY | {"If-Match": '"2"'}, data=b"one\n")
-
-
-async def test_a_key_from_before_the_upgrade_still_prevents_a_second_write(api):
-    await api.backend.job()
-    state = api.backend.replica.state
-    for state.level in (3, 4):
-        answer = await api.ask("PATCH", "/api/v1/jobs/backup", headers=KEY, json={"owner": "a"})
-        assert (await answer.json())["version"] == 2
-    assert state.job_named("backup").version == 2
 
 
 async def test_a_repeated_bulk_edit_saves_the_jobs_that_the_first_request_did_not(backend, api):

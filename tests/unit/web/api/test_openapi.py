@@ -156,8 +156,7 @@ async def test_answers_have_exactly_the_fields_that_are_published(api, name):
     assert unset.isdisjoint(schema["required"])
 
 
-async def test_a_job_without_newer_settings_is_returned_as_by_the_first_release(api):
-    """Its command line, still in use on other machines, refuses a field that it does not know."""
+async def test_sparse_fields_are_returned_only_if_they_are_set(api):
     await api.backend.job()
     job = await api.get("/api/v1/jobs/backup")
     assert "origin" not in job

@@ -10,7 +10,7 @@ import pytest
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.errors import Conflict, NotFound
+from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
@@ -117,9 +117,7 @@ async def test_rerun_all_starts_each_failure_once_with_its_inputs(page_client):
     assert heading(await page_client.text("/")) == "No problems"
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_a_canceled_rerun_does_not_block_the_next(backend, level):
-    backend.replica.state.level = level
+async def test_a_canceled_rerun_does_not_block_the_next(backend):
     await fail(backend, "crm")
     for _ in range(3):
         (result,) = await rerun(backend)
@@ -248,19 +246,6 @@ async def test_a_snapshot_keeps_acknowledgments(backend):
     restored = through_snapshot(backend.replica.state)
     assert restored.failures.acknowledged_counts.total() == 1
     assert restored.digest() == backend.replica.state.digest()
-
-
-async def test_acknowledging_needs_feature_level_4(page_client):
-    backend = page_client.backend
-    backend.replica.state.level = 3
-    await fail(backend, "crm")
-    await page_client.sign_in()
-    assert "Acknowledge" not in await page_client.text("/")
-    with pytest.raises(Conflict, match="level"):
-        await acknowledge(backend, "crm")
-    backend.replica.state.level = 4
-    await acknowledge(backend, "crm")
-    assert not await groups(backend)
 
 
 async def test_a_large_selection_continues_in_a_second_request(page_client, monkeypatch):

@@ -127,18 +127,15 @@ async def test_links_stay_below_the_public_path(backend):
     [
         ("/docs", "/docs/"),
         ("/docs/README.md", "/docs/"),
-        ("/docs/scheduling.md", "/docs/start/schedules"),
-        ("/docs/operate/backup", "/docs/start/back-up"),
-        ("/docs/moving", "/docs/automate/import"),
         ("/docs/jobs/logs.md", "/docs/jobs/logs"),
     ],
 )
-async def test_old_paths_and_file_names_are_redirected(page_client, old, new):
+async def test_file_names_are_redirected(page_client, old, new):
     assert (await page_client.get(old)).headers["Location"] == new
 
 
 @pytest.mark.parametrize(
-    "name", ["internals/architecture", "redirects.toml", "..%2Fsetup.py", "screenshots/make.py"]
+    "name", ["internals/architecture", "make_reference.py", "..%2Fsetup.py", "screenshots/make.py"]
 )
 async def test_only_the_manual_is_served(page_client, name):
     assert "Page not found" in await page_client.text(f"/docs/{name}", status=404)

@@ -114,14 +114,11 @@ async def test_only_admins_see_join_tokens_and_received_secrets(page_client, bac
 
 
 @pytest.mark.parametrize(
-    ("role", "level", "is_assigned"),
-    [("worker", 4, True), ("worker", 3, False), ("auto", 4, False)],
+    ("role", "is_assigned"),
+    [("worker", True), ("auto", False)],
 )
-async def test_labels_are_in_the_token_or_in_the_commands(
-    page_client, backend, role, level, is_assigned
-):
+async def test_labels_are_in_the_token_or_in_the_commands(page_client, backend, role, is_assigned):
     await page_client.sign_in()
-    backend.replica.state.level = level
     answer = await page_client.post("/cluster/join-token", role=role, labels="rack=a b", uses="3")
     (token,) = backend.replica.state.join_tokens.values()
     assert (token.role, token.uses_left) == (role, 3)

@@ -163,13 +163,7 @@ async def end_next_member(backend, state):
     return run.id
 
 
-@pytest.mark.parametrize(
-    ("level", "expected"), [(4, "Failures in run groups: crm (1 failed)"), (5, "· item a")]
-)
-async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(
-    page_client, level, expected
-):
-    page_client.backend.replica.state.level = level
+async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(page_client):
     await page_client.backend.job(
         "crm", for_each={"items": ["a", "b"]}, rollout={"max_failures": 1}
     )
@@ -178,7 +172,7 @@ async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered
     for state in ("failed", "succeeded"):
         await end_next_member(page_client.backend, state)
         text = text_of(await page_client.text("/"))
-        assert expected in text
+        assert "· item a" in text
         assert "rerun in progress" not in text
         assert "recovered" not in text.lower()
 

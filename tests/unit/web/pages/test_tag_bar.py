@@ -126,9 +126,7 @@ async def test_search_excludes_tags_and_selects_owners(page_client, search, name
     assert re.findall(r'<a id="n\w+"[^>]*>(\w+)', page) == names
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_success_on_another_node_does_not_hide_a_failure(backend, level):
-    backend.replica.state.level = level
+async def test_success_on_another_node_does_not_hide_a_failure(backend):
     await backend.job("disk", tags=["ops"], target={"every_node": True})
     for node, state, shown in (
         ("n2", "failed", "failed"),

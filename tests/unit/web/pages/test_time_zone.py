@@ -79,5 +79,3 @@ async def test_a_typed_time_is_in_the_zone_that_its_form_names(page_client, back
         page = await page_client.text(f"/jobs/backup/why?{query}")
         assert f'value="{day}T11:00:00"' in page
     await page_client.text(f"/jobs/backup/why?at={day}T03:00&zone=Nowhere", status=422)
-    backend.replica.state.level = 4  # a member of 0.4.0 may receive the form
-    assert "Start time (Europe/Berlin)" in await page_client.text("/jobs/backup/run")

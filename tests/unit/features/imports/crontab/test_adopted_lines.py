@@ -112,7 +112,7 @@ async def test_import_does_not_resume_a_released_job(host, earlier):
 @pytest.mark.parametrize("is_own_id", [True, False])
 def test_command_keeps_the_job_of_a_marked_line(croncord, node, tmp_path, is_own_id):
     path = tmp_path / "app"
-    command = ("crontab", "import", str(path), "--tz", "UTC", "--yes")
+    command = ("import", "cron", str(path), "--tz", "UTC", "--yes")
     path.write_text(MORNING + EVENING)
     croncord(*command)
     before = {it.name: it.spec for it in node.state.jobs.values()}

@@ -33,7 +33,7 @@ def cron_d(tmp_path):
 
 
 def run_import(croncord, cron_d, *options):
-    return croncord("crontab", "import", "--system", str(cron_d), "--tz", "Europe/Berlin", *options)
+    return croncord("import", "cron", "--system", str(cron_d), "--tz", "Europe/Berlin", *options)
 
 
 def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(croncord, node, cron_d):
@@ -102,7 +102,7 @@ def test_a_dry_run_needs_no_node(croncord, node, cron_d, monkeypatch):
 
 def test_a_crontab_without_fault_ends_with_status_0(croncord, tmp_path):
     (tmp_path / "mine").write_text("@daily true\n")
-    assert croncord("crontab", "import", str(tmp_path / "mine"), "--tz", "UTC")[0] == 0
+    assert croncord("import", "cron", str(tmp_path / "mine"), "--tz", "UTC")[0] == 0
 
 
 def test_the_account_of_the_lines_can_be_json(croncord, cron_d):
@@ -118,7 +118,7 @@ def test_a_users_own_crontab_may_come_from_standard_input(croncord, node, tmp_pa
     (tmp_path / "list").write_text("*/5 * * * * backup.sh\n")
     with (tmp_path / "list").open() as source:
         monkeypatch.setattr(sys, "stdin", source)
-        croncord("crontab", "import", "-", "--user", "ada", "--prefix", "ada-", "--tz", "UTC")
+        croncord("import", "cron", "-", "--user", "ada", "--prefix", "ada-", "--tz", "UTC")
     (job,) = node.state.jobs.values()
     assert (job.spec.name, job.spec.user) == ("ada-crontab-backup", "ada")
 
@@ -127,20 +127,20 @@ def test_two_files_of_one_name_do_not_fight_over_a_job(croncord, node, tmp_path)
     for place in ("a", "b"):
         (tmp_path / place).mkdir()
         (tmp_path / place / "jobs").write_text("@daily backup.sh\n")
-    croncord("crontab", "import", str(tmp_path / "a"), str(tmp_path / "b"), "--tz", "UTC")
+    croncord("import", "cron", str(tmp_path / "a"), str(tmp_path / "b"), "--tz", "UTC")
     assert len(node.state.jobs) == 2
 
 
 def test_invalid_bytes_are_rejected_and_reported_without_breaking_the_terminal(croncord, tmp_path):
     (tmp_path / "odd").write_bytes(b"@daily echo caf\xe9\n@daily echo \x1b[2J\n")
-    status, out, _ = croncord("crontab", "import", str(tmp_path / "odd"), "--dry-run")
+    status, out, _ = croncord("import", "cron", str(tmp_path / "odd"), "--dry-run")
     assert status == 1
     assert out.count("is not imported") == 2
     assert "\x1b" not in out
 
 
 def test_a_zone_that_is_none_is_refused_before_anything(croncord, node, cron_d):
-    status, out, err = croncord("crontab", "import", str(cron_d), "--tz", "Mars")
+    status, out, err = croncord("import", "cron", str(cron_d), "--tz", "Mars")
     assert (status, out) == (2, "")
     assert "'Mars' is not a known time zone" in err
 
@@ -228,7 +228,7 @@ def test_the_user_must_name_the_time_zone_if_the_machine_does_not_report_it(tmp_
 )
 def test_a_crontab_may_come_from_any_program(croncord, tmp_path, data, jobs):
     (tmp_path / "list").write_bytes(data)
-    _, out, _ = croncord("crontab", "import", str(tmp_path / "list"), "--dry-run", "--json")
+    _, out, _ = croncord("import", "cron", str(tmp_path / "list"), "--dry-run", "--json")
     assert len([line for line in json.loads(out) if line["job"]]) == jobs
 
 
@@ -246,7 +246,7 @@ def test_a_crontab_may_come_from_any_program(croncord, tmp_path, data, jobs):
 def test_a_user_column_that_is_none_is_noticed(croncord, tmp_path, options, line, told):
     (tmp_path / "list").write_text(line + "\n")
     _, out, _ = croncord(
-        *("crontab", "import", str(tmp_path / "list"), "--dry-run", "--json", *options)
+        *("import", "cron", str(tmp_path / "list"), "--dry-run", "--json", *options)
     )
     [read] = json.loads(out)
     assert told in "; ".join(read["remarks"])
@@ -267,14 +267,14 @@ def test_flags_have_the_meaning_of_their_cron(
     croncord, node, tmp_path, cron, line, overlap, remark
 ):
     (tmp_path / "list").write_text(line + "\n")
-    _, out, _ = croncord("crontab", "import", str(tmp_path / "list"), "--cron", cron)
+    _, out, _ = croncord("import", "cron", str(tmp_path / "list"), "--cron", cron)
     assert remark in out
     assert node.job("list-a").overlap == overlap
 
 
 def test_credential_in_a_crontab_is_imported_with_a_warning(croncord, node, tmp_path):
     (tmp_path / "list").write_text("PGPASSWORD=hunter2\n@daily a\n")
-    _, out, _ = croncord("crontab", "import", str(tmp_path / "list"))
+    _, out, _ = croncord("import", "cron", str(tmp_path / "list"))
     assert "every viewer of the jobs can read it" in out
     assert "hunter2" not in out
     assert node.job("list-a").environment["PGPASSWORD"] == "hunter2"
@@ -282,9 +282,9 @@ def test_credential_in_a_crontab_is_imported_with_a_warning(croncord, node, tmp_
 
 def test_job_whose_edited_target_matches_no_node_gets_a_warning(croncord, tmp_path):
     (tmp_path / "list").write_text("@daily a\n@daily b\n")
-    croncord("crontab", "import", str(tmp_path / "list"))
+    croncord("import", "cron", str(tmp_path / "list"))
     croncord("job", "edit", "list-a", "--node", "gone")
-    _, out, _ = croncord("crontab", "import", str(tmp_path / "list"), "--dry-run")
+    _, out, _ = croncord("import", "cron", str(tmp_path / "list"), "--dry-run")
     assert out.count("can run this job") == 1
     assert "Cannot run yet: list-a\n" in out
 

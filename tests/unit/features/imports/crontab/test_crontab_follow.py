@@ -26,7 +26,7 @@ def imported(croncord, tmp_path):
 
     def run(text, *options, file="app"):
         (tmp_path / file).write_text(text)
-        return croncord("crontab", "import", str(tmp_path / file), "--tz", "UTC", *options)
+        return croncord("import", "cron", str(tmp_path / file), "--tz", "UTC", *options)
 
     return run
 
@@ -88,7 +88,7 @@ def test_two_owners_keep_their_jobs(croncord, node, tmp_path, monkeypatch):
         (tmp_path / "list").write_text(f"{line} $HOME/bin/backup.sh\n")
         with (tmp_path / "list").open() as source:
             monkeypatch.setattr("sys.stdin", source)
-            status, _, _ = croncord("crontab", "import", "-", "--user", user, "--yes")
+            status, _, _ = croncord("import", "cron", "-", "--user", user, "--yes")
             assert status == 0
     assert {(job.spec.user, job.spec.schedule[0]) for job in node.state.jobs.values()} == {
         ("daemon", "0 2 * * *"),
@@ -155,7 +155,7 @@ def test_a_file_that_is_gone_from_its_directory_is_reported(croncord, node, tmp_
     (tmp_path / "d").mkdir()
     for name in ("a", "b"):
         (tmp_path / "d" / name).write_text("@daily root true\n")
-    arguments = ("crontab", "import", "--system", str(tmp_path / "d"), "--yes")
+    arguments = ("import", "cron", "--system", str(tmp_path / "d"), "--yes")
     croncord(*arguments)
     (tmp_path / "d" / "b").unlink()
     _, out, _ = croncord(*arguments)
@@ -194,16 +194,6 @@ def test_jobs_that_release_0_1_0_imported_are_recognised(node, imported, tmp_pat
     assert "2 jobs (2 unchanged)" in imported(AFTER)[1]
 
 
-def test_while_a_cluster_is_upgraded_jobs_are_made_as_the_older_release_makes_them(node, imported):
-    node.state.level = 1
-    assert imported(BEFORE + "@reboot a\n")[1].count("rejected      ") == 1
-    assert "2 jobs (1 updated, 1 unchanged)" in imported(AFTER.partition("\n")[2])[1]
-    node.state.level = 2
-    assert "2 jobs (2 updated)" in imported(AFTER)[1]
-    assert "2 jobs (2 unchanged)" in imported(AFTER)[1]
-    assert node.job("app-sync").origin.line == "0 6 * * * /opt/app/sync.sh"
-
-
 def test_jobs_without_a_line_are_in_the_json_too(imported):
     imported(BEFORE)
     *_, last = json.loads(imported(AFTER, "--yes", "--json")[1])
@@ -224,7 +214,7 @@ def test_no_job_of_an_unnamed_crontab_is_removed(croncord, node, tmp_path, monke
         (tmp_path / "list").write_text(f"0 2 * * * {command}\n")
         with (tmp_path / "list").open() as source:
             monkeypatch.setattr("sys.stdin", source)
-            _, out, _ = croncord("crontab", "import", "-", "--yes")
+            _, out, _ = croncord("import", "cron", "-", "--yes")
     assert "kept          crontab-a: this crontab has no line for the job" in out
     assert sorted(schedules(node)) == ["crontab-a", "crontab-b"]
 
@@ -235,7 +225,7 @@ def test_a_pipe_is_a_crontab_like_standard_input(croncord, node, tmp_path):
     for user in ("daemon", "nobody"):
         with ThreadPoolExecutor() as other:
             other.submit(pipe.write_text, "0 2 * * * $HOME/bin/backup.sh\n")
-            croncord("crontab", "import", str(pipe), "--user", user, "--yes")
+            croncord("import", "cron", str(pipe), "--user", user, "--yes")
     assert sorted(schedules(node)) == ["crontab-backup", "crontab-backup-nobody"]
 
 

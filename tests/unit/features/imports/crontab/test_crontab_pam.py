@@ -54,7 +54,7 @@ class Host:
         (self.root / name).mkdir()  # permissions would not stop root
 
     def run(self, *options):
-        status, out, err = self._croncord("crontab", "import", "--all", "--tz", "UTC", *options)
+        status, out, err = self._croncord("import", "cron", "--all", "--tz", "UTC", *options)
         assert status == 0, out + err
         return out
 
@@ -91,7 +91,7 @@ def piped(host, croncord, monkeypatch):
     def run():
         with (host.root / "spool/ada").open() as source:
             monkeypatch.setattr(sys, "stdin", source)
-            return croncord("crontab", "import", "-", "--user", "ada", "--tz", "UTC")[1]
+            return croncord("import", "cron", "-", "--user", "ada", "--tz", "UTC")[1]
 
     return run
 

@@ -77,16 +77,14 @@ def timeouts(backend):
     return {job.name: job.spec.timeout_seconds for job in backend.replica.state.jobs.values()}
 
 
-@pytest.mark.parametrize("level", [3, 4])
-async def test_applying_changes_exactly_the_previewed_jobs_once(page_client, backend, level):
-    backend.replica.state.level = level
+async def test_applying_changes_exactly_the_previewed_jobs_once(page_client, backend):
     page = await preview(page_client, timeout_seconds="10m")
     assert rows(page) == {
         "a": "Timeout: none → 10 min",
         "b": "Timeout: 1 min → 10 min",
         "c": "Already has these values",
     }
-    assert ("This change is not atomic" in page) == (level == 3)
+    assert "This change is not atomic" not in page
     assert timeouts(backend) == {"a": None, "b": 60, "c": 600, "d": None}
     assert 'value="10m"' in await press(page_client, page, "")
     await backend.job("late", tags=["prod"])
@@ -193,7 +191,10 @@ async def test_input_is_preserved_without_a_leader(page_client, backend):
 async def test_edit_that_is_not_atomic_stops_when_the_cluster_fails(
     page_client, backend, monkeypatch
 ):
-    propose, backend.replica.state.level = backend.replica.propose, 3
+    propose = backend.replica.propose
+    monkeypatch.setattr(
+        "croncord.service.plans.bulk_edit.in_parts", lambda steps, _sizes: [[it] for it in steps]
+    )
 
     async def first_only(*args, **options):
         if spec(backend, "a").owner == "ops":
