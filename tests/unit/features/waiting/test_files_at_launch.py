@@ -12,7 +12,6 @@ from croncord.operations.runs import KillBody, RunKill
 from croncord.protocol.file_checks import FileStatuses
 from croncord.scheduler.planner import early_claims
 from croncord.service.runs.file_status import file_status
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.waiting import used_files
@@ -326,23 +325,6 @@ async def test_a_rerun_reads_a_file_that_is_sent_again_once_and_whole(site):
     assert site.texts == ["old", "whole"]
 
 
-@pytest.mark.parametrize("is_sent_again", [False, True])
-async def test_a_wait_that_was_met_at_feature_level_4_finishes_once(site, is_sent_again):
-    site.backend.state.level = 4
-    await queue_for_lock(site, **INBOX)
-    await raise_level(site)
-    await site.end("other")
-    await (send_slowly(site) if is_sent_again else site.pass_time(2 * FOUND))
-    assert site.texts == ["whole" if is_sent_again else "old"]
-
-
-async def raise_level(site):
-    state = site.backend.state
-    for name, node in list(state.nodes.items()):
-        state.nodes[name] = replace(node, level=5)
-    await site.backend.do(RaiseLevel(at=site.backend.clock.now(), term=state.term, level=5))
-
-
 @pytest.mark.parametrize("how", ["drained", "removed", "down"])
 async def test_the_remaining_items_move_to_a_node_that_has_the_same_file(site, how):
     site.disks["n2"] = "own"
@@ -445,14 +427,6 @@ async def test_a_given_date_does_not_follow_the_file(site):
     await site.backend.job("load", paused=True, wait_until="48h", **INBOX)
     await site.backend.run("load", business_date=TODAY)
     assert await send_tomorrow(site) == [TODAY]
-
-
-async def test_an_inbox_that_began_to_wait_at_feature_level_4_dates_its_file(site):
-    site.backend.state.level = 4
-    await site.backend.job("load", **INBOX)
-    await site.pass_time(3)
-    await raise_level(site)
-    assert await send_tomorrow(site) == [TOMORROW]
 
 
 async def test_awaited_jobs_and_steps_use_the_date_of_the_file(site):

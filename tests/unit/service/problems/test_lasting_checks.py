@@ -25,11 +25,11 @@ from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.problems import faults, lasting
 from croncord.service.problems.lasting import GAP_SECONDS, LastingChecks
 from croncord.service.problems.service import ProblemService
-from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from croncord.state.notifications.cluster_problems import CHECKED_SINCE
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.quiet.commands import MuteJob
 from croncord.state.runs.results import ConcludeRuns, Conclusion
@@ -323,9 +323,8 @@ async def test_a_muted_job_without_a_node_is_listed_and_alerts_after_the_mute(le
 
 
 async def test_a_job_that_had_no_node_before_the_upgrade_is_listed_without_an_alert(leader):
-    leader.state.level = 6
     old = await leader.backend.job("old", target={"nodes": ["gone"]})
-    await leader.do(RaiseLevel, term=leader.state.term, level=7)
+    CHECKED_SINCE.of(leader.state)[""] = leader.clock.now()
     await leader.clock.advance(1)
     await leader.backend.job("new", target={"nodes": ["gone"]}, notify={"channels": ["team"]})
     assert await leader.skips(hours=1) == ["no_node"] * 2
@@ -337,9 +336,8 @@ async def test_a_job_that_had_no_node_before_the_upgrade_is_listed_without_an_al
 
 async def test_old_jobs_beyond_the_limit_send_no_alert_either(leader, monkeypatch):
     monkeypatch.setattr(faults, "JOBS_MAX", 1)
-    leader.state.level = 6
     first, *_ = [await leader.backend.job(it, target={"nodes": ["gone"]}) for it in "abc"]
-    await leader.do(RaiseLevel, term=leader.state.term, level=7)
+    CHECKED_SINCE.of(leader.state)[""] = leader.clock.now()
     assert await leader.skips(hours=1) == ["no_node"] * 2
     await leader.do(DeleteJob, job_id=first.id)
     assert await leader.skips(hours=1) == ["no_node"] * 2

@@ -153,7 +153,6 @@ async def test_an_automatic_pause_has_its_own_status(cluster):
 
 
 async def test_nothing_is_claimed_without_a_record(cluster):
-    cluster.state.level = 6
     cluster.channel("am", "alertmanager")
     synced = cluster.job("synced", notify=Notify(channels=("am",)))
     no_ends = cluster.job("no-ends", notify=Notify(channels=("ops",), on=("failure",)))

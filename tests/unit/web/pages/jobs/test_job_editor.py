@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.field_table import FIELDS, value_of
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
@@ -271,17 +270,16 @@ async def test_the_url_template_reports_errors_and_keeps_a_typed_script(admin, f
     assert FormFields(page).values["script"] == saved(admin).script == "echo mine"
 
 
-@pytest.mark.parametrize("level", range(1, LEVEL))
-async def test_the_form_submits_no_field_that_an_earlier_member_would_ignore(admin, level):
+async def test_the_form_submits_no_field_that_an_earlier_member_would_ignore(admin, monkeypatch):
     await admin.backend.job(script="echo mine")
     everything = await form_at(admin, EDIT)
     before = saved(admin)
-    admin.backend.replica.state.level = level
+    monkeypatch.setattr(
+        "croncord.domain.jobs.field_table._level", lambda name: 8 if name == "recovery" else 7
+    )
+    admin.backend.replica.state.level = 7
     form = await form_at(admin, EDIT)
-    withheld = everything.keys() - form.keys()
-    since_5 = {"call.url", "call.body", "container.args", "container.user", "recovery"}
-    assert withheld & since_5 == (since_5 if level < 5 else set())
-    assert ("container.image" in withheld) == (level < 4)
+    assert everything.keys() - form.keys() == {"recovery"}
     assert (await admin.post(EDIT, form | {"description": "new"})).status == 303
     assert saved(admin) == replace(before, description="new")
 
