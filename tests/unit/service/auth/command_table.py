@@ -66,7 +66,7 @@ AREAS = {
         jobs versions open_runs recent results lost unclosed run_summaries keys request_digests
         flows unmerged_ends held_steps run_groups group_handovers backlog missed_times
         backfill_results date_results result_dates used_files external_runs counted_triggers
-        delegations delegations_of_removed_nodes reclaimed late_reports failures acknowledgments
+        delegations delegations_of_removed_nodes reclaimed late_reports failures
         given_up
     """,
     # A command that can change runs can also change these.
@@ -282,6 +282,7 @@ KeepChannelsAlive   | idle Teams channels       | leader   |                    
 SendReport          | the weekly report         | leader   |                                               | alerts channels                   |
 MarkNodes           | nodes                     | leader   |                                               | nodes runs                        |
 RaiseLevel          | the cluster feature level | leader   |                                               | settings nodes runs               |
+EnterLevel          | the cluster feature level | member   |                                               | settings                          |
 """
 
 ROWS = [Row(*map(str.strip, line.split("|"))) for line in _TABLE.splitlines() if line]
