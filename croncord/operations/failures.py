@@ -148,6 +148,8 @@ class FailureResult(View, frozen=True, kw_only=True):
     """It was rerun, although its node has not reported the run and may have done the work."""
     is_given_up: bool = False
     """It was acknowledged, and no schedule will repeat its work."""
+    awaits_upgrade: bool = False
+    """Always false."""
 
 
 class FailureReport(View, frozen=True, kw_only=True):

@@ -131,6 +131,8 @@ class ChangedProblem(View, frozen=True, kw_only=True):
     """How many failures the request has acknowledged."""
     given_up: list[str] = msgspec.field(default_factory=list)
     """Those of them whose work is given up, each as a text."""
+    awaits_upgrade: bool = False
+    """Always false."""
 
 
 class ChangedProblems(View, frozen=True, kw_only=True):
