@@ -90,7 +90,7 @@ ASKS_NO_NODE = (
 def commands():
     """Every command of the tree: its words, and its parser."""
     for noun in NOUNS:
-        if noun in ("serve", "demo") or NOUNS[noun].is_replaced:
+        if noun in ("serve", "demo"):
             continue
         yield from below([noun], noun_parser(NOUNS[noun]))
 

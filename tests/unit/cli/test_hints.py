@@ -191,10 +191,10 @@ def test_a_misspelled_option_is_corrected_and_any_suggestion_is_accepted(noun, m
 
 
 @pytest.mark.heavy
-@pytest.mark.parametrize("noun", [name for name, it in NOUNS.items() if not it.is_replaced])
+@pytest.mark.parametrize("noun", NOUNS)
 def test_a_misspelled_command_is_corrected_and_any_suggestion_is_accepted(noun, monkeypatch):
     monkeypatch.setattr(Path, "exists", lambda _path: True)
-    commands = hints.Commands({it: it for it in NOUNS}, parser_of)
+    commands = hints.Commands(NOUNS, parser_of)
     verbs = verbs_of(verbs_of(parser_of(noun))[noun])
     for (_, verb, *rest), _ in examples(noun) if verbs else ():
         assert f"croncord {noun} {verb}" in commands.hint([noun, typo(verb), *rest], "croncord")

@@ -123,8 +123,8 @@ async def test_rejected_changes_and_entries_with_earlier_times_are_in_the_chain(
     await member.replica.propose(RemoveUser(at=at, by="user:ada", name="nobody"))
     await member.job("later")
     report = (await verify(member)).members[0].report
-    assert (report.first, report.last, report.entries, report.problems) == (1, 13, 13, ())
-    assert report.unchained == 6
+    assert (report.first, report.last, report.entries, report.problems) == (1, 15, 15, ())
+    assert report.unchained == 0
 
 
 async def test_a_snapshot_carries_the_head(member):

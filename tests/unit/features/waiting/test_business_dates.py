@@ -3,7 +3,6 @@
 from datetime import date, datetime, timedelta
 
 import pytest
-from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
@@ -147,10 +146,11 @@ async def test_an_idempotency_key_covers_the_date(backend):
         await backend.start("a", business_date="2024-03-01", idempotency_key="k")
 
 
-async def test_a_stored_run_without_a_date_gets_that_of_the_job_s_time_zone(backend):
+async def test_a_stored_run_without_a_date_gets_that_of_the_job_s_time_zone(backend, monkeypatch):
     await backend.job("a", timezone="Pacific/Auckland")
-    run_id = await backend.start("a")
-    backend.state.open_runs[run_id] = replace(backend.state.open_runs[run_id], business_date=None)
+    with monkeypatch.context() as patch:
+        patch.setattr("croncord.service.jobs.manual_runs.date_for_command", lambda *_: None)
+        run_id = await backend.start("a")
     await backend.end("a")
     assert (await backend.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
     await backend.wait(1)

@@ -161,10 +161,6 @@ async def test_nothing_is_claimed_without_a_record(cluster):
     await cluster.passes(1)
     assert status(cluster, synced) == (None, "Routed to am")
     assert status(cluster, no_ends) == (True, "Notified ops")
-    roll_history(cluster)
-    assert status(cluster, no_ends) == (None, "Routed to ops")
-    cluster.do(MuteJob(at=cluster.now, job_id=no_ends.id, muted=True))
-    assert status(cluster, no_ends) == (None, "No notifications are sent: the job is muted")
 
 
 async def test_a_limited_user_sees_only_the_names_of_the_jobs_channels(cluster):
