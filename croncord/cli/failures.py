@@ -253,11 +253,9 @@ def _jobs(group: ops.FailureGroup) -> str:
     first = group.failures[0]
     if group.runs == 1:
         return _job(first)
-    return (
-        fmt.cell(f"{first.job} ({group.summary})")
-        if group.jobs == 1
-        else fmt.plural(group.jobs, "job")
-    )
+    if group.jobs == 1:
+        return fmt.cell(f"{first.job} ({group.summary})")
+    return fmt.plural(group.jobs, "job")
 
 
 def _print_report(done: str, report: ops.FailureReport) -> None:

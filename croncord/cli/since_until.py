@@ -25,12 +25,9 @@ def past_time(text: str) -> str:
 
 
 def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True) -> None:
-    what, zone = (
-        ("runs scheduled", "the job's time zone if you specify a job, otherwise ")
-        if of_runs
-        else ("entries recorded", "")
-    )
-    zone = f"a time without an offset uses {zone}this host's time zone"
+    what = "runs scheduled" if of_runs else "entries recorded"
+    of_job = "the job's time zone if you specify a job, otherwise " if of_runs else ""
+    zone = f"a time without an offset uses {of_job}this host's time zone"
     parser.add_argument(
         "--since",
         action=SingleValue,

@@ -215,11 +215,10 @@ class Transport:
         try:
             answer = await self._once(url, request)
         except ResponseLost:
-            lost = (
-                Unreachable(f"{url}: the connection was lost")
-                if request.repeatable
-                else _unknown(url)
-            )
+            if request.repeatable:
+                lost = Unreachable(f"{url}: the connection was lost")
+            else:
+                lost = _unknown(url)
             return _Failure(lost, may_be_applied=True, is_temporary=request.repeatable)
         except NotSent as e:
             return _Failure(self._unreachable(url, e.cause))
@@ -354,10 +353,9 @@ def _summary(failures: list[CronCordError]) -> CronCordError:
     if answered:
         return answered[-1]
     hints = [f.hint for f in failures if f.hint]
-    return Unreachable(
-        "cannot reach any node: " + "; ".join(f.message for f in failures),
-        hint=hints[0]
-        if hints
-        else "Is `croncord serve` running? "
-        "Run this command as the same user as the node, or specify a node with --url.",
+    general_hint = (
+        "Is `croncord serve` running? "
+        "Run this command as the same user as the node, or specify a node with --url."
     )
+    causes = "; ".join(f.message for f in failures)
+    return Unreachable(f"cannot reach any node: {causes}", hint=hints[0] if hints else general_hint)

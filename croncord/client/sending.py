@@ -71,11 +71,10 @@ async def send(
         )
         try:
             async with asyncio.timeout(TUNNEL_SECONDS):
-                channel = await (
-                    _connect_through(proxy, url, connection.tls, resources)
-                    if proxy
-                    else _connect(url, connection.tls, resources)
-                )
+                if proxy:
+                    channel = await _connect_through(proxy, url, connection.tls, resources)
+                else:
+                    channel = await _connect(url, connection.tls, resources)
         except (OSError, ProxyError, ResponseLost) as error:
             raise NotSent(error) from error
         async with exchange(channel, head, body, quiet_seconds) as response:

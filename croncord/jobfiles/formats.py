@@ -118,9 +118,7 @@ def _joined(documents: Sequence[Any]) -> Any:
 
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     """Return the jobs in a parsed file, which may define one or many. Raises ConfigError."""
-    is_one = isinstance(value, dict) and (
-        "name" in value or (not CODE_FIELDS.isdisjoint(value) and "jobs" not in value)
-    )
+    is_one = isinstance(value, dict) and _is_one_job(value)
     jobs = [value] if is_one else value
     if isinstance(jobs, dict) and "jobs" in jobs:
         if others := [other for other in jobs if other != "jobs"]:
@@ -145,3 +143,8 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         place = f" in {fields['name']!r}" if "name" in fields else ""
         raise ValueError(f"duplicate key {twice!r}{place}")
     return fields
+
+
+def _is_one_job(fields: dict[str, Any]) -> bool:
+    has_code = not CODE_FIELDS.isdisjoint(fields)
+    return "name" in fields or (has_code and "jobs" not in fields)

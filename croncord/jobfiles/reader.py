@@ -118,12 +118,12 @@ class _JobInFile(Protocol):
 def located(plan: Plan, jobs: Mapping[str, _JobInFile]) -> Plan:
     """Move each error of a plan from the first line of its job to the line of its field."""
     by_name = {composed(name): it for name, it in jobs.items()}
-    errors = [
-        replace(error, file=job.file, line=job.lines.of(error.field))
-        if (job := by_name.get(composed(error.job)))
-        else error
-        for error in plan.errors
-    ]
+    errors = []
+    for error in plan.errors:
+        if job := by_name.get(composed(error.job)):
+            errors.append(replace(error, file=job.file, line=job.lines.of(error.field)))
+        else:
+            errors.append(error)
     return replace(plan, errors=errors)
 
 

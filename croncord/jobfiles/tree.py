@@ -155,11 +155,10 @@ class _Tree:
                 hint="Put the files themselves into the repository.",
             )
         other = self._by_lowercase.get(path.lower())
-        hint = (
-            f"Paths are case-sensitive; the repository has {other}."
-            if other
-            else "Check the path, and that the files are committed."
-        )
+        if other:
+            hint = f"Paths are case-sensitive; the repository has {other}."
+        else:
+            hint = "Check the path, and that the files are committed."
         return FileError("does not exist in the repository", hint=hint)
 
 

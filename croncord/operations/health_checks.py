@@ -116,11 +116,10 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     if cluster.paused:
         return "Paused", f"{leads}; no scheduled runs start while the cluster is paused"
     spare = spare_now(cluster)
-    tolerates = (
-        f"can tolerate {plural(spare, 'node failure')}"
-        if spare
-        else "cannot tolerate a node failure"
-    )
+    if spare:
+        tolerates = f"can tolerate {plural(spare, 'node failure')}"
+    else:
+        tolerates = "cannot tolerate a node failure"
     if down:
         return _nodes_title(down, "is down", "are down"), f"{leads}, {tolerates}"
     if awaited:

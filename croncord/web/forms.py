@@ -96,11 +96,10 @@ async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form
             "PATCH",
         )
         async with request[BODY].receiving("the form"):
-            fields = await (
-                _parts(request, keeps_run_files=keeps_run_files)
-                if is_multipart
-                else _pairs(request)
-            )
+            if is_multipart:
+                fields = await _parts(request, keeps_run_files=keeps_run_files)
+            else:
+                fields = await _pairs(request)
         request[_FORM] = MultiDictProxy(fields)
     if (form := request[_FORM]) is None:
         raise Malformed("the form is incomplete")

@@ -92,7 +92,8 @@ def observe(count: RequestCounter) -> Middleware:
         is_page = False
         try:
             response = await handler(request)
-            status, is_page = response.status, _is_page(response)
+            status = response.status
+            is_page = _is_page(response)
             if status in _DENIED:
                 _log_denied(request, status)
         except web.HTTPException as error:  # a redirect is raised, not returned

@@ -186,11 +186,10 @@ def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
 def _next_step(token: JoinTokenAnswer, instructions: str) -> str:
     if token.replaces and token.replaces.is_up:
         return f"Next, stop {fmt.cell(token.name)}, which is still up, and run this command again."
-    host = (
-        f"the host of {fmt.cell(token.name)} or its replacement"
-        if token.replaces
-        else "the new host"
-    )
+    if token.replaces:
+        host = f"the host of {fmt.cell(token.name)} or its replacement"
+    else:
+        host = "the new host"
     if instructions == token.join_command:
         return f"Next, run the `croncord join` command above as root on {host}."
     user = token.replaces and token.replaces.service_user

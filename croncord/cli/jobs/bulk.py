@@ -87,7 +87,8 @@ def confirm_bulk(args: argparse.Namespace, items: Sequence[Item], confirm: Confi
         print_results(items, as_json=args.json)
         note("Nothing was changed.")
         return max(item.exit_code for item in items)
-    if not args.yes and (confirm == "always" or (confirm != "never" and can_ask())):
+    asks = confirm == "always" or (confirm != "never" and can_ask())
+    if asks and not args.yes:
         for item in items:
             note(fmt.printable(f"  {item.name}" + (f": {item.detail}" if item.detail else "")))
         action = f"{args.verb} {fmt.plural(len(planned), 'job')}"

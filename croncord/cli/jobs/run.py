@@ -242,7 +242,10 @@ def describe_run(run: RunView, *, is_followed: bool) -> str:
     """Summarize a run, with its error unless its logs have just shown it."""
     is_start = run.reason == Reason.START_FAILED
     error = run.detail if is_start else run.error
-    if not error or (is_followed and (not is_start or error in run.excerpt)):
+    if not error:
+        return summary(run)
+    is_in_logs = not is_start or error in run.excerpt
+    if is_followed and is_in_logs:
         return summary(run)
     return f"{summary(run)}\n  {fmt.printable(error)}"
 

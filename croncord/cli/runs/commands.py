@@ -331,9 +331,9 @@ def summary(run: RunView) -> str:
         sentence += f" on {fmt.cell(run.node)}"
     if run.duration_ms is not None:
         sentence += f" after {fmt.took(run.duration_ms)}"
-    if (state == RunState.FAILED and format_exit(run) != "-") or (
-        state == RunState.SUCCEEDED and run.exit_code
-    ):
+    failed_with_exit = state == RunState.FAILED and format_exit(run) != "-"
+    succeeded_with_code = state == RunState.SUCCEEDED and run.exit_code
+    if failed_with_exit or succeeded_with_code:
         ended = format_exit(run)
         sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
     return f"{sentence}: {fmt.cell(cause)}." if cause else f"{sentence}."

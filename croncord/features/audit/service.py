@@ -81,8 +81,6 @@ def _view(caller: Caller, entry: AuditEntry) -> AuditView:
 def _outcome(caller: Caller, entry: AuditEntry) -> str:
     if not entry.outcome:
         return DONE
-    return (
-        "reason hidden because it may name jobs that you cannot access"
-        if not sees_all(caller)
-        else entry.outcome
-    )
+    if not sees_all(caller):
+        return "reason hidden because it may name jobs that you cannot access"
+    return entry.outcome

@@ -378,13 +378,17 @@ def read_text(
         if kind in {"crontab", "system-crontab"}:
             read_as, items = _crontab(request, text, context, system=kind == "system-crontab")
         elif kind == "systemd":
-            read_as, items = "Timer units of systemd", _timers(request, text, context)
+            read_as = "Timer units of systemd"
+            items = _timers(request, text, context)
         elif kind in {"toml", "json"}:
-            read_as, items = "Job files", list(_files(request, text, kind, context))
+            read_as = "Job files"
+            items = list(_files(request, text, kind, context))
         elif kind == "cronicle":
-            read_as, items = "Cronicle events", _export(request, text, read_cronicle, context)
+            read_as = "Cronicle events"
+            items = _export(request, text, read_cronicle, context)
         else:
-            read_as, items = "Dkron jobs", _export(request, text, read_dkron, context)
+            read_as = "Dkron jobs"
+            items = _export(request, text, read_dkron, context)
     except ConfigError as error:
         raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
     for item in items:
@@ -419,11 +423,10 @@ def _crontab(
     stripped = (line.strip() for line in text.split("\n"))
     _bounded(sum(bool(line) and line[0] != "#" for line in stripped), "lines")
     user = "" if system else request.user
-    cron = (
-        CRONS[request.cron]
-        if request.cron
-        else cron_of(text, system=system, likely=CRONS["debian"])
-    )
+    if request.cron:
+        cron = CRONS[request.cron]
+    else:
+        cron = cron_of(text, system=system, likely=CRONS["debian"])
     place = f"crontab of {user}" if user else request.file or UNNAMED
     crontab = Crontab(request.file or UNNAMED, text, system, user, cron, place)
     home = ImportOrigin(request.node, request.prefix)

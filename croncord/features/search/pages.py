@@ -176,13 +176,12 @@ class LogSearch:
         if block:
             yield await self._block(request, block)
         cursor = summary and summary.next_cursor
+        onward = address("/logs", period.pinned(request.query), cursor=cursor) if cursor else ""
         end = {
             "found": bool(block),
             "summary": summary,
             "search_error": search_error,
-            "onward": address("/logs", period.pinned(request.query), cursor=cursor)
-            if cursor
-            else "",
+            "onward": onward,
         }
         yield await self._render(request, "logs_end.html", end)
         yield after.encode()

@@ -295,7 +295,8 @@ def _attempt_logs(
         last = (
             position.attempt if position is not None and position.run_id == run.id else run.attempt
         )
-        if last >= run.attempt and (run.log.bytes or (run.is_open and run.claimed_at)):
+        may_have_logs = run.log.bytes or (run.is_open and run.claimed_at)
+        if last >= run.attempt and may_have_logs:
             yield run, LogKey(run.id, run.attempt), run.replicas
         for attempt in reversed(run.attempts):
             if attempt.number <= last:

@@ -95,11 +95,13 @@ def explain(output: str, address: Address, proxy: Proxy | None, revision: str) -
         return GitError(message, f"{advice[0].upper()}{advice[1:]}.")
     if match := _NO_CONNECTION.search(output):
         route = f" through {proxy}" if proxy else ""
+        if proxy:
+            hint = f"Check the proxy or, {bypass_hint(address.origin)}."
+        else:
+            hint = "Check the URL, DNS and firewall. If the node needs a proxy, set HTTPS_PROXY."
         return GitError(
             f"{address.host}, port {address.port}, cannot be reached{route}: {match[0].lower()}",
-            f"Check the proxy or, {bypass_hint(address.origin)}."
-            if proxy
-            else "Check the URL, DNS and firewall. If the node needs a proxy, set HTTPS_PROXY.",
+            hint,
         )
     return None
 

@@ -25,9 +25,8 @@ class _Memberships(msgspec.Struct):
 def has_too_many_groups(claims: Mapping[str, Any], groups_claim: str) -> bool:
     """Check whether the claims indicate a groups overage."""
     elsewhere = claims.get("_claim_names")
-    return groups_claim not in claims and (
-        bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and groups_claim in elsewhere)
-    )
+    is_elsewhere = isinstance(elsewhere, dict) and groups_claim in elsewhere
+    return groups_claim not in claims and (bool(claims.get("hasgroups")) or is_elsewhere)
 
 
 async def all_groups(graph: str, access_token: str) -> list[str]:

@@ -47,7 +47,8 @@ def axis(window: Window, zone: str, step_hours: int) -> list[tuple[int, str]]:
     while at < window.end:
         local = at.astimezone(zone_info(zone))
         is_new_day = local.date() != (at - _QUARTER_HOUR).astimezone(local.tzinfo).date()
-        if at >= window.start and (is_new_day or not (local.minute or local.hour % step_hours)):
+        is_step = local.minute == 0 and local.hour % step_hours == 0
+        if at >= window.start and (is_new_day or is_step):
             text = f"{local:%a} {local.day}" if is_new_day else f"{local:%H:%M}"
             labels.append((position(window, at), text))
         at += _QUARTER_HOUR

@@ -140,8 +140,9 @@ def _next_due_from(job: Job, start: datetime) -> datetime | None:
         return None
     if job.updated_at >= start or (job.decided_until and job.decided_until >= start):
         return None
-    is_shifted = (moved and moved.until >= start) or (job.set_back and job.set_back.until >= start)
-    return None if is_shifted else due
+    is_moved = moved and moved.until >= start
+    is_set_back = job.set_back and job.set_back.until >= start
+    return None if is_moved or is_set_back else due
 
 
 def _edges(spec: CalendarSpec, window: Window) -> Iterator[datetime]:

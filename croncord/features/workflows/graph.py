@@ -14,8 +14,9 @@ _CHARACTER = 8
 _LINE = 18
 _BADGE_CHARACTERS = 12
 _CHARACTERS_MAX = 30
-_FRAME_WIDTH, _FRAME_HEIGHT = 44, 40
-"""The size of a box without its name and notes."""
+_FRAME_WIDTH = 44
+_FRAME_HEIGHT = 40
+"""These two are the size of a box without its name and notes."""
 _CONDITIONS: Final = {"failure": "on failure", "always": "on any result"}
 
 

@@ -32,8 +32,10 @@ from croncord.web.request_origin import visit_of
 
 _PAGE_SIZE: Final = 20
 _SUGGESTIONS_MAX: Final = 500
-_ROWS, _ROWS_BELOW_LARGE_GRAPH = 40, 15
-"""Rows of the grid and of the timeline. A large graph takes most of the 150 kB of a page."""
+_ROWS = 40
+"""Rows of the grid and of the timeline."""
+_ROWS_BELOW_LARGE_GRAPH = 15
+"""A large graph takes most of the 150 kB of a page."""
 _CELLS_PER_ROW: Final = 9
 """In a full grid of steps by runs. Fewer steps leave room for more runs."""
 

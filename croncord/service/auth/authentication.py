@@ -127,12 +127,14 @@ class AccessService:
             if hmac.compare_digest(known.sha256, digest):
                 expiry = self._policy.expiry_of(known)
                 if expiry is not None and expiry <= now:
+                    hint = "Ask an admin for a new token."
+                    if expiry != known.expires_at:
+                        hint = (
+                            f"Tokens work for at most {self._policy.token_max_age_days} days. "
+                            "Ask an admin to rotate the token."
+                        )
                     raise Unauthenticated(
-                        f"API token {known.name!r} expired on {iso_utc(expiry)}",
-                        hint="Ask an admin for a new token."
-                        if expiry == known.expires_at
-                        else f"Tokens work for at most {self._policy.token_max_age_days} days. "
-                        "Ask an admin to rotate the token.",
+                        f"API token {known.name!r} expired on {iso_utc(expiry)}", hint=hint
                     )
                 self.token_usage.note(known.id)
                 return known
@@ -401,11 +403,10 @@ class AccessService:
             id=secrets.token_urlsafe(16),
             expires=int(self._state_client.now().timestamp()) + SESSION_SECONDS,
         )
-        caller = (
-            _user_caller(holder, address)
-            if isinstance(holder, User)
-            else _token_caller(holder, address)
-        )
+        if isinstance(holder, User):
+            caller = _user_caller(holder, address)
+        else:
+            caller = _token_caller(holder, address)
         return replace(caller, csrf=csrf_token(session, key), session=session), seal(session, key)
 
 

@@ -174,12 +174,11 @@ class Caller:
 
     def is_granted_user(self, spec: JobSpec) -> bool:
         """Whether the caller may define that job even if its user is the daemon's user."""
-        return self.may_job("edit", spec.tags) and (
-            not self.grants
-            or any(
-                grant.names_user(spec.user) and grant.lets_run(spec.user, spec.target.labels)
-                for grant in self._editing(spec)
-            )
+        if not self.may_job("edit", spec.tags):
+            return False
+        return not self.grants or any(
+            grant.names_user(spec.user) and grant.lets_run(spec.user, spec.target.labels)
+            for grant in self._editing(spec)
         )
 
     def require_define(self, spec: JobSpec) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
+from typing import Any
 
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.fields import write_fields
@@ -76,13 +77,13 @@ def _all_fields(spec: JobSpec) -> Json:
 
 
 def _diff(before: Json, after: Json) -> list[FieldChange]:
-    return [
-        FieldChange(field=name, before=before[name], after=value, lines=None)
-        if name != "script"
-        else FieldChange(field=name, before=None, after=None, lines=_lines(before[name], value))
-        for name, value in after.items()
-        if before[name] != value
-    ]
+    return [_change(name, before[name], it) for name, it in after.items() if before[name] != it]
+
+
+def _change(name: str, before: Any, after: Any) -> FieldChange:
+    if name == "script":
+        return FieldChange(field=name, before=None, after=None, lines=_lines(before, after))
+    return FieldChange(field=name, before=before, after=after, lines=None)
 
 
 def _lines(before: str, after: str) -> list[str]:

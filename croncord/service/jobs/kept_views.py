@@ -67,11 +67,9 @@ class KeptViews:
             key = ("job", job.id)
             quiet = pauses.get(job.id), mutes.get(job.id)
             problems = self._problems.of_job(job.id)
-            due = (
-                (state.watches.stamp(job.id), timetables_stamp(state))
-                if job.spec.heartbeat
-                else next_run
-            )
+            due: object = next_run
+            if job.spec.heartbeat:
+                due = state.watches.stamp(job.id), timetables_stamp(state)
             runs = run_stamp(state, job.id), state.delegations.unconfirmed_nodes(job.id)
             stamp = (seen, quiet, problems, due, managed, failures, runs)
             view: JobAnswer | None = self._cache.find(key, stamp)

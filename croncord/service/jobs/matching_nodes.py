@@ -34,11 +34,11 @@ def without_hidden_secrets(
     state: ClusterState, caller: Caller, spec: JobSpec, saved: Job | None
 ) -> JobSpec:
     """Drop added secrets that the caller may not use: the matching nodes would reveal them."""
+    known = saved.spec.secrets if saved else ()
     kept = tuple(
         name
         for name in spec.secrets
-        if (saved is not None and name in saved.spec.secrets)
-        or (name in state.secrets and may_use_secret(caller, state.secrets[name]))
+        if name in known or (name in state.secrets and may_use_secret(caller, state.secrets[name]))
     )
     return spec if kept == spec.secrets else replace(spec, secrets=kept)
 

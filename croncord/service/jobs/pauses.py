@@ -84,9 +84,8 @@ def _asks_to_resume(
 ) -> bool:
     is_own = job.paused_by == caller.name
     # A job that was read and sent back has the `state` that the caller saw.
-    if "paused" in fields and (
-        fields.get("state") == "paused" or (is_own and "state" not in fields)
-    ):
+    has_seen_pause = fields.get("state") == "paused" or (is_own and "state" not in fields)
+    if "paused" in fields and has_seen_pause:
         return True
     # What `paused: true` in a definition began, the next definition from the same place can end.
     return (is_own or _is_activated_by_import(spec, job)) and was_saved_paused(state, job)

@@ -94,12 +94,7 @@ def _unscheduled(fields: Json) -> Json:
         raise Invalid([FieldError("for_each.from", message)])
     parameters = fields.get("parameters")
     if isinstance(parameters, list):
-        parameters = [
-            {name: value for name, value in it.items() if name != "by_schedule"}
-            if isinstance(it, dict)
-            else it
-            for it in parameters
-        ]
+        parameters = [_without_schedule_values(it) for it in parameters]
         fields = {**fields, "parameters": parameters}
     return {**fields, **_MANUAL_ONLY}
 
@@ -119,3 +114,9 @@ def _within_limits(spec: JobSpec) -> JobSpec:
             files_bytes=min(limits.files_bytes, TRIAL_BYTES),
         ),
     )
+
+
+def _without_schedule_values(parameter: object) -> object:
+    if not isinstance(parameter, dict):
+        return parameter
+    return {name: value for name, value in parameter.items() if name != "by_schedule"}

@@ -162,11 +162,8 @@ class JobMetrics:
         """Return the last success from the run records, because a stored job result can lack it."""
         run = self._last_successful_run(job_id, state.recent.get(job_id, ()))
         alert_state = state.watches.get(job_id)
-        if (
-            run is None
-            or run.group
-            or (run.shard_count > 1 and alert_state is not None and alert_state.trouble)
-        ):
+        has_alert = alert_state is not None and alert_state.trouble
+        if run is None or run.group or (run.shard_count > 1 and has_alert):
             return None  # it says nothing about the other nodes
         return run.finished_at
 

@@ -32,7 +32,7 @@ class RunForecast:
         """Return None if the runs stay the same, or are unpredictable as with `@after-end`."""
         if old and spec and _scheduling(old.spec) == _scheduling(spec):
             return None
-        if (old and after_end_delay(old.spec)) or (spec and after_end_delay(spec)):
+        if any(it and after_end_delay(it) for it in (old and old.spec, spec)):
             return None
         end = self._now + _WINDOW
         before, until = await self._runs(Timetable(old, self._calendars) if old else None, end)

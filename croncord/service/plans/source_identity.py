@@ -184,7 +184,8 @@ class JobIdentities:
             deleted = state.deleted_jobs.get(job_id)
             record = records.get(job_id) or (deleted.managed if deleted else None)
             last = deleted.job if deleted else job
-            spec = record and (record.definition or (last and last.spec))
+            last_spec = last and last.spec
+            spec = record and (record.definition or last_spec)
             if not (record and spec):
                 continue
             is_recorded = job_id in records

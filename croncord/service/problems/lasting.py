@@ -77,7 +77,9 @@ class LastingChecks:
 
     def _time_since_last_look(self) -> tuple[timedelta, timedelta]:
         then, monotonic_then = self._looked_at
-        now, monotonic = self._looked_at = self._clock.now(), self._clock.monotonic()
+        now = self._clock.now()
+        monotonic = self._clock.monotonic()
+        self._looked_at = now, monotonic
         observed = timedelta(seconds=min(monotonic - monotonic_then, GAP_SECONDS))
         return max(now - then, observed), observed
 

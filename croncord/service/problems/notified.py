@@ -165,7 +165,8 @@ class NotificationStatus:
             return "dropped"
         if row.problem.status in ("new", "unstable") and row.waits_since:
             return "unsent"
-        if (last and last.state == "dropped") or (row.is_quiet and not row.delivery):
+        was_dropped = last and last.state == "dropped"
+        if was_dropped or (row.is_quiet and not row.delivery):
             return "unknown"  # the lost message may have been a reminder
         is_behind = row.heard == "open" and (row.is_quiet or row.waits_since)
         if is_behind and row.sent_at and _is_before(row.sent_at, problem):

@@ -80,11 +80,12 @@ def _rejection_detail(rejected: list[Delivery], backlog: Backlog | None) -> str:
 def _backlog_detail(state: ClusterState, name: str, backlog: Backlog) -> str:
     alerts = len(state.deliveries.alerts(name))
     routine = len(state.deliveries.routine(name))
-    advice = (
-        "Route fewer jobs to it, or use a channel with the style `changes`."
-        if alerts > routine
-        else "Turn off `output` or `success` for frequent jobs, or route them to another channel."
-    )
+    if alerts > routine:
+        advice = "Route fewer jobs to it, or use a channel with the style `changes`."
+    else:
+        advice = (
+            "Turn off `output` or `success` for frequent jobs, or route them to another channel."
+        )
     waiting = f"{plural(alerts, 'alert')} and {plural(routine, 'routine notification')} are waiting"
     return f"{waiting}{_dropped(backlog)}. {advice}"
 

@@ -218,7 +218,8 @@ class FailureService:
         state = self._state_client.state
         job = state.jobs.get(failure.job_id)
         run = self._record(failure.run.id)
-        if (job and job.spec.heartbeat) or (run and run.trigger is Trigger.ELSEWHERE):
+        ran_elsewhere = run and run.trigger is Trigger.ELSEWHERE
+        if ran_elsewhere or (job and job.spec.heartbeat):
             return "The job runs outside CronCord. Rerun it there, or acknowledge this."
         if not is_by_id and may_be_reported(state, failure):
             return "Left out of bulk reruns, because its node may still report the result."

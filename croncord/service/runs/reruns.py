@@ -98,11 +98,10 @@ class RerunService:
             if (known := history.repetition(run)) is None:
                 run, group = history.to_resume(run)
         elif run.is_open or run.state is RunState.SUCCEEDED:
-            hint = (
-                "Wait for the run to finish, or kill it."
-                if run.is_open
-                else "Rerun the job instead."
-            )
+            if run.is_open:
+                hint = "Wait for the run to finish, or kill it."
+            else:
+                hint = "Rerun the job instead."
             raise Conflict(
                 f"cannot rerun the workflow from this run because its state is {run.state}",
                 hint=hint,

@@ -56,6 +56,9 @@ def run_view(
     `absences` maps attempt numbers to the reason why a log is unavailable.
     """
     wheres = earlier_copies or [None] * len(run.attempts)
+    kill = None
+    if run.kill:
+        kill = KillView.of(run.kill, proof=run.kill_proof, is_unconfirmed=run.is_kill_unconfirmed)
     return RunView.of(
         run,
         secrets=[secret.name for secret in run.secrets],
@@ -95,9 +98,7 @@ def run_view(
         execution=_execution_view(run.execution),
         messages=Messages.of(run.messages, item_count=len(run.messages.items)),
         is_canary=bool(run.turn and run.turn.is_canary),
-        kill=KillView.of(run.kill, proof=run.kill_proof, is_unconfirmed=run.is_kill_unconfirmed)
-        if run.kill
-        else None,
+        kill=kill,
         waits_for=waits_for,
         node_warning=node_warning,
         wait=wait or wait_view(run),

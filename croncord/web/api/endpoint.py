@@ -111,11 +111,9 @@ def endpoints_in(module: ModuleType) -> Iterator[tuple[AnyOperation, Handler]]:
 def _service_handler(service: type, method: Any) -> Handler:
     async def handler(call: Call[Any]) -> web.Response:
         output = await method(call.services.get(service), call.caller, call.input)
-        return (
-            no_content()
-            if output is None
-            else json_response(output, status=method.operation.status)
-        )
+        if output is None:
+            return no_content()
+        return json_response(output, status=method.operation.status)
 
     return handler
 

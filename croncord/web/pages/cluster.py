@@ -141,11 +141,10 @@ class ClusterPage:
             return await self.show_pause(request, error)
         zone = self._frame.choices(request).zone
         today = services.clock.now().astimezone(zone_info(zone)).date()
-        end = (
-            day_in_sentence(paused.paused_until, zone, today)
-            if paused.paused_until
-            else "you resume it"
-        )
+        if paused.paused_until:
+            end = day_in_sentence(paused.paused_until, zone, today)
+        else:
+            end = "you resume it"
         note = f"Paused the cluster until {end}."
         return see_other("/cluster", await with_unconfirmed(note, services.state_client, caller))
 

@@ -75,13 +75,13 @@ def _params(event: Record, plugin: Record) -> dict[str, Any]:
     listed = plugin.get("params")
     if not isinstance(listed, list):
         return {name: params[name] for name in ("script", "json", "annotate") if name in params}
-    return {
-        str(one.get("id")): one.get("value")
-        if one.get("type") == "hidden"
-        else params.get(str(one.get("id")), one.get("value"))
-        for one in listed
-        if isinstance(one, dict)
-    }
+    values = {}
+    for one in listed:
+        if isinstance(one, dict):
+            name = str(one.get("id"))
+            default = one.get("value")
+            values[name] = default if one.get("type") == "hidden" else params.get(name, default)
+    return values
 
 
 def _take_environment(

@@ -80,11 +80,9 @@ def describe(line: Line, user: str = "") -> str:
 def _sentence(entry: Entry, user: str) -> str:
     when = "At boot" if entry.at_boot else explain(entry.schedule)
     zone = f" ({entry.timezone})" if entry.timezone else ""
-    late = (
-        f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
-        if entry.jitter_seconds
-        else ""
-    )
+    late = ""
+    if entry.jitter_seconds:
+        late = f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
     caller = user or "the CronCord service user"
     parts = [f"{when}{zone}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
     parts.append(f"in {entry.home}" if entry.home else "in the user's home directory")

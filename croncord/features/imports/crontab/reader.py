@@ -220,13 +220,11 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
         return [note]
     if name == "TZ":
         return ["TZ sets the time zone of the command only, not of the schedule"]
-    return (
-        [
+    if "$" in value:
+        return [
             "the $ in this value is kept literally: like cron, CronCord does not expand variables in assignments"
         ]
-        if "$" in value
-        else []
-    )
+    return []
 
 
 def _zone(name: str) -> str:

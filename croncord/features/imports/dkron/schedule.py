@@ -105,11 +105,9 @@ def _once(word: str, rest: str, timezone: str) -> ConvertedSchedule:
     except ValueError:
         raise Refused(f"{word} {rest}: {moment!r} is not a timestamp with a UTC offset") from None
     timestamp = at.astimezone(UTC).isoformat().replace("+00:00", "Z")
-    remark = (
-        f"the grace period {grace.lstrip('<')} is not imported; the misfire policy applies instead"
-        if grace
-        else ""
-    )
+    remark = ""
+    if grace:
+        remark = f"the grace period {grace.lstrip('<')} is not imported; the misfire policy applies instead"
     return ConvertedSchedule(f"@at {timestamp}", timezone, Once(at), remark)
 
 

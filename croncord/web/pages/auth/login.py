@@ -51,13 +51,15 @@ class LoginPages:
         mark = ""
         try:
             if text.get("meanwhile"):  # signed in with SSO in another tab
-                caller, cookie = auth.caller(request), auth.cookie_of(request)
+                caller = auth.caller(request)
+                cookie = auth.cookie_of(request)
             elif text.get("link"):
                 caller, cookie = await access.use_link(text["link"], address)
             elif text.get("token"):
                 caller, cookie = await access.sign_in_token(text["token"].strip(), address)
             else:
-                name, known = text.get("name", ""), auth.known_browser_cookie_of(request)
+                name = text.get("name", "")
+                known = auth.known_browser_cookie_of(request)
                 caller, cookie = await access.sign_in(
                     name, text.get("password", ""), address, known
                 )

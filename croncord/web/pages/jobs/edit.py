@@ -407,11 +407,12 @@ class JobEditor:
         base = await self._definition(caller, job, opened)
         if not (conflicts := merge_edits(typed, base, to_builtins(job))):
             return None
-        message = (
-            ""
-            if base
-            else "The version that you edited is no longer retained, so all differences are listed."
-        )
+        if base:
+            message = ""
+        else:
+            message = (
+                "The version that you edited is no longer retained, so all differences are listed."
+            )
         title = "Not saved yet: choose which changes to keep"
         return FormError(
             VersionChanged.status, title, message, version=job.version, conflicts=conflicts

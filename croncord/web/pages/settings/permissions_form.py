@@ -25,7 +25,8 @@ class GrantRow(NamedTuple):
 
     @property
     def is_filled(self) -> bool:
-        return bool(self.role and (self.all_jobs or self.tags or self.run_as or self.run_on))
+        has_scope = self.all_jobs or self.tags or self.run_as or self.run_on
+        return bool(self.role and has_scope)
 
     def other_tags(self, checkboxes: Collection[str]) -> str:
         """Return the text for the tags that have no checkbox."""
