@@ -58,8 +58,7 @@ unchanged to avoid overwriting another user's changes.
 | `GET` | `If-None-Match: ETAG` | Returns 304 if it is the same job at the same version, even if its runs or state have changed. |
 
 Both `If-Match` and `If-None-Match` also accept a list of ETags, and a version number alone, such as `"3"`. A number also
-matches a new job with the name of a deleted one, unless the URL has the job's ID. Below cluster feature level 6, the
-`ETag` is only the number.
+matches a new job with the name of a deleted one, unless the URL has the job's ID.
 
 A write that changes nothing keeps the version. Pausing and resuming keep it too, so `PUT` and `jobs:apply`
 [keep a pause](schedules.md#saving-a-paused-job) unless you ask to end it.

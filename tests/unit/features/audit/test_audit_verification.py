@@ -124,7 +124,12 @@ async def test_rejected_changes_and_entries_with_earlier_times_are_in_the_chain(
     await member.job("later")
     report = (await verify(member)).members[0].report
     assert (report.first, report.last, report.entries, report.problems) == (1, 15, 15, ())
-    assert report.unchained == 0
+
+
+async def test_stored_entries_from_before_the_chain_are_counted(member, tmp_path):
+    await alter(member, tmp_path, lambda entries: [replace(ENTRY, index=0), *entries])
+    report = (await verify(member)).members[0].report
+    assert (report.unchained, report.problems) == (1, ())
 
 
 async def test_a_snapshot_carries_the_head(member):

@@ -345,9 +345,8 @@ async def test_cr_inside_a_command_is_kept_with_a_warning(api):
 @pytest.mark.parametrize(
     ("body", "status"),
     [
-        ({"json": {"reason": "deploy until noon"}}, 200),
-        ({"data": "null"}, 200),
-        ({"json": {"force": True, "format": "json", "wait-for": "x"}}, 200),
+        ({}, 200),
+        ({"json": {"reason": "deploy until noon"}}, 422),
         ({"json": {"for": "2h"}}, 422),
         ({"json": {"forSeconds": 60}}, 422),
         ({"json": {"untill": "2030-01-01"}}, 422),
@@ -355,6 +354,6 @@ async def test_cr_inside_a_command_is_kept_with_a_warning(api):
         ({"data": "for_seconds=60"}, 415),
     ],
 )
-async def test_a_pause_ignores_only_a_body_that_is_not_meant_for_it(api, path, body, status):
+async def test_a_pause_rejects_a_body_that_is_not_meant_for_it(api, path, body, status):
     await api.ask("POST", "/api/v1/jobs", json={"name": "quiet", "script": "true"})
     assert (await api.ask("POST", path, **body)).status == status
