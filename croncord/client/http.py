@@ -215,6 +215,7 @@ class Transport:
         try:
             answer = await self._once(url, request)
         except ResponseLost:
+            lost: CronCordError
             if request.repeatable:
                 lost = Unreachable(f"{url}: the connection was lost")
             else:

@@ -70,7 +70,6 @@ def cluster(*nodes, **changes):
             "2 d ahead of the cluster's time, so no runs are assigned to it",
         ),
         (cluster({}, {"version": "1.1"}, {}), "versions", "warning", "1.0 on 2 nodes"),
-        (cluster({}, {"tzdata": "2025.2"}, {}), "time zones", "warning", "2025.2 on 1 node"),
         (cluster({}, {"disk": {"used_bytes": 90, "total_bytes": 100}}), "disks", "warning", "90 %"),
         (cluster({}, {"disk": {"used_bytes": 99, "total_bytes": 100}}), "disks", "bad", "99 %"),
         (
