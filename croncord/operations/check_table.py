@@ -246,7 +246,6 @@ CHECKS: Final[Mapping[str, Lasting | Exempt]] = MappingProxyType(
         "scripts": Exempt.ADVICE,
         "spare": Exempt.ADVICE,
         "systemd unit": Exempt.ADVICE,
-        "time zones": Exempt.ADVICE,
         "unrecorded runs": Exempt.ADVICE,
         "versions": Exempt.ADVICE,
         "worker labels": Exempt.ADVICE,

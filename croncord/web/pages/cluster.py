@@ -29,7 +29,6 @@ _CHECKS: Final = frozenset(
         AWAITED,
         "clocks",
         "versions",
-        "time zones",
         "disks",
         "copies of the state",
         "ticks",

@@ -46,7 +46,7 @@ def test_every_help_fits_two_screens_and_names_what_it_leaves_out():
 def test_the_first_commands_are_those_that_most_people_need(capsys):
     commands = re.findall(r"^  ([a-z-]+)  ", printed(capsys, "--help"), re.MULTILINE)
     assert commands[:4] == ["serve", "status", "job", "problem"]
-    assert {*NOUNS} - {*commands} == {"crontab"}
+    assert {*NOUNS} <= {*commands}
 
 
 @pytest.mark.parametrize("verb", ["create", "edit"])

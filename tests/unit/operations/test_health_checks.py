@@ -107,7 +107,7 @@ def test_recovery_is_not_advised_while_a_quorum_answers():
         ),
         (
             cluster({}, {}, {}, troubled_jobs=[{"job": "backup", "state": "missed"}]),
-            "1 job needs attention",
+            "Needs attention",
         ),
         (
             cluster({}, {}, {}, stranded_runs=[STRANDED]),

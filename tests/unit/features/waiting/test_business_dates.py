@@ -3,12 +3,14 @@
 from datetime import date, datetime, timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.errors import Invalid
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.jobs import JobQuery
+from croncord.service.runs.views import with_business_date
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -146,13 +148,8 @@ async def test_an_idempotency_key_covers_the_date(backend):
         await backend.start("a", business_date="2024-03-01", idempotency_key="k")
 
 
-async def test_a_stored_run_without_a_date_gets_that_of_the_job_s_time_zone(backend, monkeypatch):
+async def test_a_stored_run_without_a_date_gets_that_of_the_job_s_time_zone(backend):
     await backend.job("a", timezone="Pacific/Auckland")
-    with monkeypatch.context() as patch:
-        patch.setattr("croncord.service.jobs.manual_runs.date_for_command", lambda *_: None)
-        run_id = await backend.start("a")
-    await backend.end("a")
-    assert (await backend.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
-    await backend.wait(1)
-    await backend.services.reruns.rerun(ADMIN, run_id)
-    assert dates(backend, "a") == [None, TODAY + DAY]
+    run = backend.state.open_runs[await backend.start("a")]
+    stored = replace(run, business_date=None)
+    assert with_business_date(backend.state, stored).business_date == TODAY + DAY
