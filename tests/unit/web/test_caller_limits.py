@@ -97,7 +97,7 @@ async def test_each_url_has_its_own_rate_limit(backend, client, purpose, limit, 
 async def test_parallel_pings_from_one_address_are_all_accepted(backend, client):
     path, _ = await create_url(backend, purpose="report")
     responses = await asyncio.gather(*(client.post(path) for _ in range(80)))
-    assert {response.status for response in responses} == {204}
+    assert {response.status for response in responses} == {200}
 
 
 async def test_rejected_requests_are_reported_once_an_hour(backend, client):

@@ -31,10 +31,10 @@ def test_the_cluster_is_verified_and_an_anchor_is_checked(croncord, node):
     croncord("cluster", "pause")
     status, out, _ = croncord("audit", "verify", "--anchor", anchor)
     assert status == 0
-    assert out.startswith("n1: intact (entries 1 to 2; 6 from before the hash chain)\nanchor: 2:")
+    assert out.startswith("n1: intact (entries 1 to 4)\nanchor: 4:")
     status, out, _ = croncord("audit", "verify", "--anchor", anchor, "--anchor", "2:" + "0" * 64)
     assert (status, "anchor: entry 2 does not match the anchor" in out) == (1, True)
-    node.state.audit_head = replace(node.state.audit_head, sequence=3)
+    node.state.audit_head = replace(node.state.audit_head, sequence=5)
     status, out, _ = croncord("audit", "verify")
     assert (status, out.splitlines()[0].startswith("n1: FAILED, 1 problem")) == (1, True)
 

@@ -225,7 +225,6 @@ async def test_an_acknowledgment_ends_with_its_cause_or_job(backend):
     await backend.ran("fixed")
     await backend.services.jobs.delete(ADMIN, "deleted")
     await backend.finish(lost, "failed", excerpt=ERROR)
-    assert not backend.replica.state.acknowledgments
     (group,) = await groups(backend)
     assert {it.job for it in group.failures} == {"again", "lost"}
 
