@@ -247,6 +247,7 @@ async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice
     )
     assert "cannot run as root on n1, n2" in item.cannot_run[0]
     form = {"text": text, "timezone": "UTC", "paused": "true", "job": item.job, "then": "make"}
+    form["versions"] = "{}"
     page = await (await page_client.post("/jobs/import", form)).text()
     assert "1 job cannot run</h1>" in page
     assert page.count("--run-as root") == 1

@@ -183,7 +183,7 @@ async def test_page_imports_uploaded_units_without_the_named_directives(page_cli
 
     await page_client.sign_in("admin")
     assert "cannot keep PrivateTmp" in await upload()
-    page = await upload(without="sandboxing", then="make", job="backup")
+    page = await upload(without="sandboxing", then="make", job="backup", versions="{}")
     assert "1 job was imported" in page
     assert "systemctl disable --now backup.timer" in page
 
