@@ -104,4 +104,5 @@ done
 echo "The backups of all releases can be read."
 
 venv/bin/pytest -q --gate --no-skips -m '' -p no:cacheprovider --basetemp="$work/tests" \
-  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py"
+  "$checkout/tests/cluster/test_outbound_proxy.py" "$checkout/tests/unit/net/test_http_client.py" \
+  "$checkout/tests/unit/state/test_recorded_journals.py::test_the_archive_gives_the_states_and_records_that_an_old_release_had"

@@ -31,7 +31,7 @@ needs() {
       needs podman
       conda python 'python>=3.14'
       needs helm ;;
-    full | future | previous)
+    full | future)
       needs gate
       debian firefox-esr webkit2gtk-driver xvfb prometheus prometheus-alertmanager
       conda ntfy 'ntfy>=2.21'

@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: [full, future, previous, slow, seeds, soaks, guest, rollout, hosts, kubernetes, containers]
+        group: [full, future, slow, seeds, soaks, guest, rollout, hosts, kubernetes, containers]
     steps:
       - name: Install what the checkout, micromamba and make need
         env:

@@ -21,12 +21,18 @@ from tests.recording.node_of_release import LEFT_OPEN, PASSWORD, answers
 from tests.support.nodes.fake_clocks import FAKETIME
 from tests.support.nodes.fleet import Fleet
 from tests.support.prerequisites import require
+from tests.support.released_surface import documented
 from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 
 EACH_RELEASE = pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)
 
+CONDITIONAL_VARIABLES = tuple(
+    f"CRONCORD_{it}"
+    for it in ("UPSTREAM_", "OUTPUT_", "ITEM", "FILE", "MISSING_INPUTS", "PYTHON", "RUN_SERVICE")
+)
+"""The beginnings of the variables that a plain job does not get."""
 REWORDED = {
     "0 of 1 node match now": "0 of 1 node matches",
     "1 of 1 node matches now": "1 of 1 node matches",
@@ -118,26 +124,25 @@ def test_a_node_starts_with_the_disk_of_a_release(release, tmp_path):
         assert fleet.wait_run(hung)["state"] == "lost"
         assert missing(kept(told, ["hangs"]), answers(node, told["asked"])) == []
         assert sign_in(node) == 303
+        assert node.get("/api/v1/audit/verify")["intact"]
         run_id = node.post("/api/v1/jobs/uses/run")["id"]
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
-        surface(release, fleet)
+        check_surface(fleet)
         if release.level >= 2:
             activity_since_2.go_on(fleet, node, told["keys"])
             activity_since_2.end_waiting(fleet, node, told["keys"])
 
 
-def surface(release, fleet) -> None:
-    """What people rely on and only a running node shows is there."""
-    node, told = (
-        fleet["n1"],
-        json.loads(lzma.decompress((release.data / "surface.json.xz").read_bytes())),
-    )
+def check_surface(fleet) -> None:
+    """What the manual of 0.7.0 promises, and only a running node shows, is there."""
+    node = fleet["n1"]
     run_id = node.post("/api/v1/jobs/environment/run")["id"]
     fleet.wait_run(run_id)
     variables = node.call("GET", f"/api/v1/runs/{run_id}/log").body.decode().split()
-    assert set(told["variables"]) <= set(variables), "scripts miss variables"
+    expected = [it for it in documented("variable") if not it.startswith(CONDITIONAL_VARIABLES)]
+    assert [it for it in expected if it not in variables] == []
     metrics = node.call("GET", "/metrics").body.decode()
-    assert [name for name in told["metrics"] if f"# TYPE {name} " not in metrics] == []
+    assert [it for it in documented("metric") if f"# TYPE {it} " not in metrics] == []
 
 
 @EACH_RELEASE
@@ -174,6 +179,7 @@ def test_a_new_cluster_begins_with_the_backup_of_a_release(release, tmp_path):
         assert now["outputs"] == told["outputs"]
         assert missing(kept(told, LEFT_OPEN), now) == []
         assert sign_in(node) == 303
+        assert node.get("/api/v1/audit/verify")["intact"]
         run_id = node.post("/api/v1/jobs/uses/run")["id"]
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
         if release.level >= 2:

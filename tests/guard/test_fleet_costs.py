@@ -50,7 +50,14 @@ class Worker:
         self.sessions, self.name = sessions, name
         self.has_run = asyncio.Event()
         cluster_id = sessions.replica.state.cluster_id
-        greeting = Attach(name=name, disk=name, cluster_id=cluster_id, level=LEVEL)
+        greeting = Attach(
+            name=name,
+            disk=name,
+            cluster_id=cluster_id,
+            level=LEVEL,
+            session_key=bytes(32),
+            salt="s",
+        )
         self.connection = ConnectedWorker(sessions, greeting, self.receive, Peer(b"", "", ""))
 
     async def receive(self, message):

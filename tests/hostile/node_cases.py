@@ -14,7 +14,7 @@ from tests.hostile.harness import STEP, address_of, outsiders, send_endlessly, s
 from tests.support.raft_endpoints import End
 from tests.support.waiting import wait_until
 
-VITALS = "/internal/v1/vitals"
+VITALS = "/internal/v1/node-table"
 
 
 class Bang:

@@ -19,6 +19,7 @@ LAYERS = {
     "croncord": BASE,
     "croncord.state": STATE,
     "croncord.upgrades": STATE,
+    "croncord.upgrades.host": PROGRAM,
     "croncord.upgrades.start": PROGRAM,
     "croncord.raft": INFRASTRUCTURE,
     "croncord.node": INFRASTRUCTURE,
@@ -205,8 +206,6 @@ def test_every_feature_folder_is_registered():
 def test_the_package_root_has_only_public_modules():
     found = {path.stem for path in PACKAGE.glob("*.py")}
     assert found == {"__init__", "__main__", "calendars", "errors", "messages", "metrics"}
-
-
 
 
 def test_no_file_has_more_than_800_lines():

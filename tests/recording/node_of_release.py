@@ -176,16 +176,12 @@ def answers(node: FleetNode, paths: Iterable[str]) -> dict:
     return {"asked": told, "outputs": outputs}
 
 
-def record(release: Release, work: Path, directory: Path) -> dict:
-    """Write `node.tar.xz`, `croncord.backup` and `answers.json.xz`.
-
-    Returns what people rely on and only a running node shows.
-    """
+def record(release: Release, work: Path, directory: Path) -> None:
+    """Write `node.tar.xz`, `croncord.backup` and `answers.json.xz`."""
     with RecordedFleet(work, release) as fleet:
         node = fleet["n1"]
         keys = live(fleet, release.level)
         told = answers(node, asked(node, release.level)) | {"keys": keys}
-        metrics = node.call("GET", "/metrics").body.decode()
         backup = directory / "croncord.backup"
         release.python(
             release.source / "croncord" / "__main__.py",
@@ -200,15 +196,6 @@ def record(release: Release, work: Path, directory: Path) -> dict:
     with tarfile.open(directory / "node.tar.xz", "w:xz") as tar:
         tar.add(node.data_dir, node.name)
     (directory / "answers.json.xz").write_bytes(lzma.compress(json.dumps(told).encode()))
-    environment = next(
-        run["id"] for run in told["asked"][ASKED[1]]["items"] if run["job"] == "environment"
-    )
-    return {
-        "variables": told["outputs"][environment].split(),
-        "metrics": sorted(
-            {line.split()[2] for line in metrics.splitlines() if line.startswith("# TYPE")}
-        ),
-    }
 
 
 def _end_scripts(node: FleetNode) -> None:

@@ -6,10 +6,8 @@ records a listed release anew, unless its feature level is below `OLDEST_LEVEL`.
 """
 
 import argparse
-import json
 import lzma
 import re
-import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -30,16 +28,12 @@ def main() -> None:
     release = _listed(args.commit, args.level) or parser.error("a new release needs its LEVEL")
     if release.level < OLDEST_LEVEL:
         parser.error(f"the scenes need feature level {OLDEST_LEVEL}; keep the recorded data")
-    shutil.rmtree(release.data, ignore_errors=True)
-    release.data.mkdir(parents=True)
+    release.data.mkdir(parents=True, exist_ok=True)
     release.python(HERE / "journals_of_release.py", release.data, release.level)
     for path in release.data.glob("*.xz"):  # smaller, for the repository
         path.write_bytes(lzma.compress(lzma.decompress(path.read_bytes())))
-    surface = json.loads(release.python(HERE / "surface_of_release.py"))
     with tempfile.TemporaryDirectory() as work:
-        surface |= record(release, Path(work), release.data)
-    text = json.dumps(surface, sort_keys=True).encode()
-    (release.data / "surface.json.xz").write_bytes(lzma.compress(text))
+        record(release, Path(work), release.data)
     formats = release.python(HERE / "formats_of_release.py")
     (release.data / "formats.json.xz").write_bytes(lzma.compress(formats))
     for path in sorted(release.data.iterdir()):

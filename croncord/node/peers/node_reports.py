@@ -134,10 +134,6 @@ class NodeReports:
             unknown=unknown,
         )
 
-    def adopt(self, table: Sequence[NodeReport]) -> None:
-        """Replace the local table with the leader's."""
-        self.apply(table, {it.vitals.name: it.age_seconds * 1000 for it in table})
-
     def apply(self, reports: Sequence[NodeReport], ages_ms: Mapping[str, float]) -> None:
         """Store the leader's changed reports, and keep only the nodes in `ages_ms`."""
         now = self._clock.monotonic()

@@ -65,7 +65,7 @@ async def test_progress_of_a_running_run_is_reported_and_shown_as_its_node_repor
     # A follower learns it from the leader's table.
     events.clear()
     table = [msgspec.structs.replace(book.table()[0], vitals=vitals(backend, **{run: 60}))]
-    book.adopt(table)
+    book.apply(table, {it.vitals.name: 0 for it in table})
     assert [event["percent"] for event in events] == [60]
 
 

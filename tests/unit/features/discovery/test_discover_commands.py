@@ -341,7 +341,7 @@ def test_a_drained_node_warns_of_its_adopted_entries_and_can_release_them(cronco
 
 def test_an_import_points_to_adoption(croncord, hosts):
     options = ("--system", "--paused", "--node", "n2")
-    out = croncord("crontab", "import", str(hosts.path("n2")), *options)[1]
+    out = croncord("import", "cron", str(hosts.path("n2")), *options)[1]
     assert "`croncord discover adopt`" in out
 
 

@@ -133,7 +133,7 @@ def test_an_import_warns_if_the_default_events_leave_out_failures(croncord, tmp_
     set_defaults(croncord, "late")
     file = tmp_path / "crontab"
     file.write_text("5 4 * * * /bin/true\n")
-    status, _, err = croncord("crontab", "import", str(file))
+    status, _, err = croncord("import", "cron", str(file))
     assert status == 0
     assert "the cluster's default events leave out `failure`" in err
 
