@@ -140,7 +140,7 @@ def test_tests_and_sources_that_are_named_exist(page):
     ids=name_of,
 )
 def test_modules_that_are_named_exist(page):
-    tops = [ROOT / "croncord", ROOT / "tests", ROOT / "benchmarks"]
+    tops = [ROOT / it for it in ("croncord", "tests", "benchmarks", "deploy")]
     modules = [str(path) for top in tops for path in top.rglob("*.py")] + [str(ROOT / "setup.py")]
     named = set(re.findall(r"`([\w/]+\.py)`", page.read_text()))
     assert {name for name in named if not any(m.endswith(f"/{name}") for m in modules)} == set()

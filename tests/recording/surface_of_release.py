@@ -17,10 +17,11 @@ Pages = Mapping[str, str]
 
 OLD_FORMS = {
     "command crontab import",
+    "field DiscoveredNode.status = too_old",
     "response POST /api/v1/ping/{job_id}/{key} 204",
     "response POST /api/v1/ping/{job_id}/{key}/{event} 204",
 }
-"""What the manual shows only as an earlier name, or as an exception for earlier scripts."""
+"""What the manual shows only as an earlier name, or for earlier scripts and nodes."""
 _NOT_COMMANDS = {"command job targets", "command job users", "command secret commands"}
 """Checks of `croncord doctor`, whose names look like commands."""
 _NOT_THE_MANUAL = ("internals/", "screenshots/")

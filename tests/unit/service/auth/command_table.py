@@ -282,7 +282,7 @@ KeepChannelsAlive   | idle Teams channels       | leader   |                    
 SendReport          | the weekly report         | leader   |                                               | alerts channels                   |
 MarkNodes           | nodes                     | leader   |                                               | nodes runs                        |
 RaiseLevel          | the cluster feature level | leader   |                                               | settings nodes runs               |
-EnterLevel          | the cluster feature level | member   |                                               | settings                          |
+EnterLevel          | the cluster feature level | member   |                                               | settings views                    |
 """
 
 ROWS = [Row(*map(str.strip, line.split("|"))) for line in _TABLE.splitlines() if line]
