@@ -273,7 +273,7 @@ class Daemon(BackgroundTasks):
         log.warning("waiting: %s", AWAITED_CONVERSION)
         self._probes.not_ready = lambda: replica.status().why_unconverted()
         with self.liveness.waiting(f"waiting: {AWAITED_CONVERSION}"):
-            async with self._probes.served_at("http", settings.http):
+            async with self._probes.served_at("http", settings.http, self._tls.certificate):
                 if not (settings.data_dir / AUTONOMOUS_STORE).exists():
                     await replica.wait_until_open()
                     return True

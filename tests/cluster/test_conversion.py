@@ -20,6 +20,7 @@ from tests.recording.node_of_release import SMALL_SNAPSHOTS
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tests.support.nodes.growing_fleet import GrowingFleet
 from tests.support.nodes.mixed_fleet import check_states
+from tests.support.nodes.tls_fleet import arguments_of, init_tls
 from tests.support.releases import release_at, releases
 from tests.support.script_probes import EverySecond
 from tests.support.servers.notify_socket import NotifySocket
@@ -176,6 +177,23 @@ def test_the_old_majority_continues_until_a_second_member_is_upgraded(tmp_path):
 
 
 @pytest.mark.full
+def test_a_waiting_member_with_tls_says_why_over_https(tmp_path):
+    fleet = old_fleet(tmp_path, OLD[-1], count=2)
+    init_tls(tmp_path / "tls", "--name", "n1", "--name", "n2")
+    for node in fleet.nodes:
+        node._arguments = [*node._arguments, *arguments_of(tmp_path / "tls", node.name)]
+        node.url = node.url.replace("http:", "https:")
+        node.ca = tmp_path / "tls/ca.pem"
+    with fleet:
+        for node in fleet.nodes:
+            node.stop()
+        upgrade(fleet["n1"])
+        wait_until_waiting(fleet["n1"])
+        upgrade(fleet["n2"])
+        fleet.wait_ready()
+
+
+@pytest.mark.full
 def test_a_failed_or_killed_conversion_changes_nothing(tmp_path):
     def converters():
         children = psutil.Process(node.process.pid).children()
@@ -293,6 +311,11 @@ def test_observers_and_workers_follow_and_autonomous_jobs_go_on(tmp_path):
             job.check_on_time(time.time())
         key = json.loads((worker.data_dir / "worker.key").read_text())
 
+        early = joined("w2", "worker")
+        early.stop()
+        upgrade(early)
+        wait_for(lambda: "Upgrade the members" in early.log.read_text(), what="w2 to wait")
+
         for node in (observer, *fleet.nodes):
             node.stop()
         for node in (observer, first):
@@ -308,6 +331,9 @@ def test_observers_and_workers_follow_and_autonomous_jobs_go_on(tmp_path):
         assert first.get("/api/v1/nodes/o1")["role"] == "observer"
 
         wait_for(lambda: "does not support cluster feature level" in worker.log.read_text())
+        wait_until_up(first, early)
+        wait_for(lambda: "is too old" in (first.get("/api/v1/nodes/w1")["problem"] or ""))
+        assert first.get("/api/v1/nodes/w2")["problem"] is None
         on_worker.check_on_time(time.time())
         worker.stop()
         assert json.loads((worker.data_dir / "worker.key").read_text()) == key

@@ -142,7 +142,8 @@ def check_surface(fleet) -> None:
     expected = [it for it in documented("variable") if not it.startswith(CONDITIONAL_VARIABLES)]
     assert [it for it in expected if it not in variables] == []
     metrics = node.call("GET", "/metrics").body.decode()
-    assert [it for it in documented("metric") if f"# TYPE {it} " not in metrics] == []
+    absent = [it for it in documented("metric") if f"# TYPE {it} " not in metrics]
+    assert absent == ["croncord_certificate_expires_seconds"], "this node has no certificate"
 
 
 @EACH_RELEASE

@@ -6,12 +6,15 @@ It does not use aiohttp, which workers do not load.
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from http import HTTPStatus
-from typing import Final, Literal
+from typing import TYPE_CHECKING, Final, Literal
 
 from croncord.net.addresses import listen_hosts, split_address
 from croncord.text.os_errors import cannot_listen
+
+if TYPE_CHECKING:
+    from croncord.tls.node_certificate import NodeTls
 
 REQUEST_SECONDS: Final = 5.0
 REQUEST_BYTES_MAX: Final = 8192
@@ -28,21 +31,36 @@ class Probes:
 
     @asynccontextmanager
     async def served_at(
-        self, setting: Literal["http", "health_http"], address: str
+        self, setting: Literal["http", "health_http"], address: str, tls: "NodeTls | None" = None
     ) -> AsyncIterator[None]:
         """Answer probes at the address, if it is not empty. Raises ConfigError."""
         if not address:
             yield
             return
         host, port = split_address(address, setting)
-        try:
-            server = await asyncio.start_server(
-                self._serve, listen_hosts(host), port, limit=REQUEST_BYTES_MAX
-            )
-        except OSError as error:
-            raise cannot_listen(setting, address, error) from None
-        with closing(server):
+        async with AsyncExitStack() as stack:
+            try:
+                await self._listen(stack, host, port, tls)
+            except OSError as error:
+                raise cannot_listen(setting, address, error) from None
             yield
+
+    async def _listen(
+        self, stack: AsyncExitStack, host: str, port: int, tls: "NodeTls | None"
+    ) -> None:
+        if tls is None:
+            loop = asyncio.get_running_loop()
+            server = await loop.create_server(self._protocol, listen_hosts(host), port)
+            stack.callback(server.close)
+            return
+        from croncord.web.tls_listener import TlsListener  # noqa: PLC0415  # only with TLS
+
+        listener = TlsListener(self._protocol, tls)
+        await listener.open(host, port)
+        stack.push_async_callback(listener.close)
+
+    def _protocol(self) -> asyncio.StreamReaderProtocol:
+        return asyncio.StreamReaderProtocol(asyncio.StreamReader(REQUEST_BYTES_MAX), self._serve)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._connections += 1

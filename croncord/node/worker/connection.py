@@ -19,7 +19,7 @@ import msgspec
 from croncord.clock import Clock
 from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.runs.record import Run, milliseconds
-from croncord.errors import CronCordError, NoLeader, Unreachable
+from croncord.errors import Conflict, CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.member_link import MemberLink, Route, connect
 from croncord.protocol.file_checks import JobWatch
@@ -77,6 +77,13 @@ T = TypeVar("T")
 def _is_rejection(error: CronCordError) -> bool:
     """Check whether the member is reachable but it or this worker rejects the other."""
     return not isinstance(error, Unreachable) or isinstance(error.__cause__, ssl.SSLError)
+
+
+def _too_old() -> Conflict:
+    return Conflict(
+        f"the cluster is below feature level {OLDEST_LEVEL}, which this worker's release needs",
+        hint="Upgrade the members. Until then, this worker runs only its autonomous jobs.",
+    )
 
 
 async def _without_host(*_request: object) -> bytes:
@@ -150,6 +157,7 @@ class Attachment:
         self._give_up_seconds = REPORT_SECONDS
         self._previous_url = ""
         """The URL of the previous connection."""
+        self._is_cluster_too_old = False
 
     # Replicated state
 
@@ -257,7 +265,7 @@ class Attachment:
             self.earlier_attempts = frozenset(self._active_attempts())
             greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self.earlier_attempts))
             try:
-                self.link = await self._connect(url, greeting, self._take)
+                self.link = await self._connect_for_orders(url, greeting)
             except Revoked as error:
                 refusal = self._follow_removal(url, error)
                 break
@@ -306,6 +314,17 @@ class Attachment:
             now = self._clock.monotonic()
             first = self._refused[0] if self._refused else now
             self._refused = (first, now) if isinstance(error, DuplicateNode) else None
+
+    async def _connect_for_orders(self, url: str, greeting: Attach) -> MemberLink:
+        link = await self._connect(url, greeting, self._take)
+        if self._is_cluster_too_old:
+            # Only `Orders` name the feature level, and this request waits for them.
+            with suppress(CronCordError):
+                await link.ask(CatchUp(), type(None))
+        if self._is_cluster_too_old:
+            await link.close()
+            raise _too_old()
+        return link
 
     async def connect_for_outputs(self, url: str) -> MemberLink:
         """Open an extra connection that receives no assignments. Raises CronCordError."""
@@ -411,6 +430,9 @@ class Attachment:
             self.link.in_background(self._answer_for_host(self.link, incoming))
         if not isinstance(incoming, Orders):
             return
+        self._is_cluster_too_old = incoming.level < OLDEST_LEVEL
+        if self._is_cluster_too_old:
+            raise _too_old()  # closes the connection, before the cluster rejects a result
         self._state = state_of(incoming, self._state)
         self.member = incoming.member
         self.adopted_jobs = incoming.adopted

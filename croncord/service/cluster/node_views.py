@@ -11,6 +11,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from croncord import __version__
 from croncord.clock import to_milliseconds
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
@@ -67,6 +68,11 @@ class NodeWatch:
             name = node.name
             seen = reports_by_name.get(node.name)
             problem = self._problem(node, seen, status, newest_age)
+            if problem and node.level < state.level and not node.joining:
+                problem += (
+                    f"; its release {node.version} is too old for this cluster, "
+                    f"so install CronCord {__version__} on it"
+                )
             if (
                 seen
                 and is_worker(node)
