@@ -19,6 +19,7 @@ from croncord.node.agent.agent import Agent
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.vault import SecretVault
 from croncord.node.worker.credentials import WorkerCredentials
+from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.worker import Attach
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
@@ -79,7 +80,7 @@ class MemberNode(HostNode):
             ended_run=self.run_history.get,
             leader_now=self.clock_watch.leader_now,
             vault=SecretVault(SECRET),
-            cipher=lambda *_: None,
+            cipher=OrderSecrets,
             cluster_secrets=(SECRET,),
         )
         accept = partial(self.machine.note_refusal, False)

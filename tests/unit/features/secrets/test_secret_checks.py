@@ -135,6 +135,8 @@ async def test_disconnect_of_a_worker_ends_its_check(tmp_path):
     site.stores = HangingStores()
     await site.open()
     try:
+        await site.give_key()
+        await eventually(lambda: ME not in site.desk.reporting)
         site.begin()
         await eventually(lambda: ME in site.desk.reporting)
         check = asyncio.create_task(site.desk.connection_of(ME).check_secret("command:a:b"))

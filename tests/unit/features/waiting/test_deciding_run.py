@@ -7,7 +7,6 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from croncord.errors import NotFound
 from croncord.features.backfills.service import BackfillService
 from croncord.features.waiting.history import ResultSearch
 from croncord.logs.history.run_sync import RunHistorySync
@@ -108,10 +107,12 @@ async def with_gap(backend, *results, is_rerun=False):
     first = await backend.end("load", results[0])
     await (rerun(backend, first) if is_rerun else backend.start("load"))
     pages = [[], [backend.run_history.get((await backend.end("load", results[1])).id)]]
+    await backend.run_history.flush()
+    parts = await backend.run_history.parts(f"{NOON:%Y%m%d}")
     await backend.run_history.delete([pages[1][0].id])
     peers = SimpleNamespace(
         run_history_days=AsyncMock(return_value={f"{NOON:%Y%m%d}": (2, 0)}),
-        run_history_parts=AsyncMock(side_effect=NotFound("no parts")),
+        run_history_parts=AsyncMock(return_value=parts),
         run_history_rows=AsyncMock(side_effect=reversed(pages)),
     )
     return RunHistorySync(
