@@ -12,6 +12,7 @@ import msgspec
 from croncord.domain.retention import Cutoffs
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
+from croncord.logs.history.counts import PART_PREFIX_LENGTH
 from croncord.logs.history.keys import day_of_id, matches
 from croncord.logs.history.revisions import Revisions
 from croncord.logs.history.run_history import PAGE_ROWS, RunHistoryStore
@@ -104,13 +105,25 @@ class SimulatedRunHistory:
 
     def day_counts(self) -> dict[str, tuple[int, int]]:
         """Write the waiting rows, and return how many each day has, and their checksum."""
+        return self._digests(day_of_id)
+
+    async def parts(self, day: str) -> dict[str, tuple[int, int]]:
+        """Return the same as `part_counts`."""
+        return self.part_counts(day)
+
+    def part_counts(self, day: str) -> dict[str, tuple[int, int]]:
+        """Return the same as `day_counts` for the parts of one day, by ID prefix."""
+        found = self._digests(lambda run_id: (day_of_id(run_id), run_id[:PART_PREFIX_LENGTH]))
+        return {prefix: digest for (its_day, prefix), digest in found.items() if its_day == day}
+
+    def _digests(self, key_of) -> dict:
         if self._waiting:
             self._commit()
-        found: dict[str, tuple[int, int]] = {}
+        found = {}
         for run_id, run in self._disk.items():
-            count, check = found.get(day_of_id(run_id), (0, 0))
+            count, check = found.get(key_of(run_id), (0, 0))
             mine = zlib.crc32(msgspec.msgpack.encode(run))
-            found[day_of_id(run_id)] = count + 1, check ^ mine
+            found[key_of(run_id)] = count + 1, check ^ mine
         return found
 
     def rows(self, first: str, last: str) -> list[Run]:

@@ -140,7 +140,7 @@ class SimulatedPeers:
         return await self._ask(node_http, lambda node: node.run_history.day_counts())
 
     async def run_history_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
-        raise NotFound(f"the simulated node {node_http} compares {day} only as a whole day")
+        return await self._ask(node_http, lambda node: node.run_history.part_counts(day))
 
     async def run_history_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
         return await self._ask(node_http, lambda node: tuple(node.run_history.rows(first, last)))

@@ -186,7 +186,7 @@ class _Checker:
                 self._close(debt, "a late success" if debt.task.run.id == run.id else "its rerun")
                 self.report.counts["reruns with other values"] += debt.work.value != task.work.value
             elif _is_same_share(run, debt.work) and self._stands_in(task, debt, own):
-                self._supersede(debt)
+                self._supersede(task, debt, own)
             elif not debt.is_held:
                 debt.may_be_gone |= debt.is_acknowledged  # it can be undone until the next success
                 self.report.counts[f"kept without {_rule_of(debt)}"] += 1
@@ -209,10 +209,14 @@ class _Checker:
                 self._open(debt.task)
                 self.report.counts["steps skipped in vain"] += 1
 
-    def _supersede(self, debt: Debt) -> None:
-        others = (it for it in self._with_work(debt.work) if it is not debt)
+    def _supersede(self, task: Task, debt: Debt, own: list[Debt]) -> None:
+        others = [it for it in self._with_work(debt.work) if it is not debt]
+        undone = [it for it in others if it not in own and not self._stands_in(task, it, own)]
         if any(it.task.run.state == "lost" and self._was_listed(it) for it in others):
             # Its work is done. The lost run keeps the entry, which may show it after a reconnect.
+            debt.may_be_gone = True
+        elif self._was_listed(debt) and any(not it.task.was_dropped for it in undone):
+            # Another failure keeps the entry open, and an entry shows its newest run.
             debt.may_be_gone = True
         else:
             self._close(debt, _rule_of(debt))

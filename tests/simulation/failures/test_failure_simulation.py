@@ -72,8 +72,7 @@ def checked_counts(seed):
 def test_the_list_has_the_owed_work():
     """`SEEDS` exercise all rules today. Others are added if a change in the product alters that."""
     counts = sum(map(checked_counts, SEEDS), Counter())
-    # With seed 2, an entry for work that is still owed shows a run that the checker has closed.
-    for seed in range(3, 20):
+    for seed in range(20):
         if not all(counts[name] for name in COMMON_SITUATIONS):
             counts += checked_counts(seed)
     assert [name for name in COMMON_SITUATIONS if not counts[name]] == []
