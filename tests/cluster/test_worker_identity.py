@@ -38,7 +38,7 @@ from tests.support.web.page_client import pages_of
 pytestmark = pytest.mark.cluster
 
 FOR_MEMBERS = """
-    GET clock | POST vitals | POST node-table | GET status | POST hand-over | POST freeze | POST search
+    GET clock | POST node-table | GET status | POST hand-over | POST freeze | POST search
     GET ledger/days | GET ledger/parts | GET ledger/rows | GET totals/index | POST totals/page
     GET audit/days | GET audit/entries | POST audit/verify | POST secret-check | POST hosts
     GET logs/{run}/{attempt} | GET logs/{run}/{attempt}/status | GET logs/{run}/{attempt}/check

@@ -145,7 +145,7 @@ def job_file(data: bytes) -> None:
 
 def imported_text(data: bytes) -> None:
     text = data.decode(errors="replace")
-    read_text(ImportWish(text=text, user="ada"), ImportContext(ExistingJobs({}, {}, {}), 2, NOW))
+    read_text(ImportWish(text=text, user="ada"), ImportContext(ExistingJobs({}, {}, {}), NOW))
 
 
 def typed_text(data: bytes) -> None:

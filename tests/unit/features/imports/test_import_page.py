@@ -14,6 +14,7 @@ from croncord.errors import Invalid
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.imports.service import JOBS_MAX
 from croncord.operations import ReadInput
+from croncord.protocol.unix_users import UnixUsers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.job_checks import JobChecksService
@@ -225,8 +226,9 @@ TIMER = (
 
 @pytest.fixture
 def unprivileged(backend):
-    """All nodes run as `croncord`, and report only that."""
-    own = (replace(vitals(it, backend.clock.now()), daemon_user="croncord") for it in ("n1", "n2"))
+    """All nodes run as `croncord`."""
+    users = UnixUsers(own="croncord")
+    own = (replace(vitals(it, backend.clock.now()), users=users) for it in ("n1", "n2"))
     backend.node_reports = [NodeReport(vitals=it, age_seconds=0, clock_offset_ms=0) for it in own]
 
 
