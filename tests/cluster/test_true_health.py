@@ -191,11 +191,21 @@ def test_an_upgrade_keeps_acknowledgments_and_pages_nobody(tmp_path):
 
         for node in fleet.nodes:
             assert node.stop() == 0
+        before = fleet.firing(lambda it: it["labels"]["job_name"])
+
+        def renewed():
+            """Alertmanager ends the other alerts when their lifetime is over."""
+            now = fleet.firing(lambda it: it["labels"]["job_name"])
+            assert now.keys() == before.keys()
+            return sorted(it for it in now if now[it]["updatedAt"] != before[it]["updatedAt"])
+
         for node in fleet.nodes:
             node.release = None
             fleet.start(node)
         fleet.wait_ready()
-        fleet.expect("no_node", *["failure"] * 6, alerts=6)
+        wait_for(lambda: fleet.incidents() == 6 and renewed(), what="the alerts")
+        assert renewed() == scheduled
+        assert fleet.views()["problem list"] == [*["failure"] * 6, "no_node"]
         fleet.move_to("2031-03-05 13:00")
         listed = fleet.api.get("/api/v1/problems?kind=failure")["items"]
         assert [(it["name"], it["note"]) for it in listed] == [(it, "known") for it in scheduled]
