@@ -132,7 +132,7 @@ class Attach(WorkerRequest, frozen=True, kw_only=True):
     """The first request, which identifies the worker. The response is None, and `Orders` follow.
 
     Every release sends `name` and `disk`. The other fields have defaults, so that a worker that is
-    too old is told to upgrade.
+    too old gets an error that asks for an upgrade.
     """
 
     name: str

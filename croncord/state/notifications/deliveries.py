@@ -49,7 +49,7 @@ class ChannelErrors(Value, frozen=True, kw_only=True):
 CHANNEL_ERRORS = FeatureTable("channel_errors", ChannelErrors)
 """By channel name. The delivery history is too short to derive this."""
 RECENT_ATTEMPTS = FeatureTable("recent_attempts", tuple[Instant, ...])
-"""By channel name, so that a new leader keeps to the service's rate."""
+"""By channel name, so that a new leader stays within the service's rate limit."""
 
 
 def recent_attempts(state: ClusterState, channel: str) -> Sequence[datetime]:
