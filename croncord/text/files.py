@@ -15,9 +15,9 @@ from croncord.text.os_errors import os_error_text
 
 STANDARD_INPUT: Final = "-"
 TEXT_BYTES_MAX: Final = 64 * 2**20
+NOT_UTF8: Final = "is not valid UTF-8 text"
 
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
-_NO_TEXT = re.compile(rb"[\x00-\x06\x0e-\x1a\x1c-\x1f\x7f]")
 _PASTED: Final = {
     **dict.fromkeys("\u00a0\u2007\u202f", "a non-breaking space (it looks like a normal space)"),
     **dict.fromkeys("\u2018\u2019\u201c\u201d\u201e", "a curly quote"),
@@ -65,13 +65,12 @@ def decode_text(data: bytes, name: str) -> str:
         text = data.decode(encoding)
         is_valid = "\0" not in text
     except UnicodeDecodeError as error:
-        text = data[: error.start].decode(encoding, errors="ignore")
+        text = error.object[: error.start].decode(encoding, errors="ignore")
         is_valid = False
     if is_valid:
         return text
     line = len(_LINE_END.findall(text.partition("\0")[0])) + 1
-    cause, remedy = _cause(data)
-    raise Invalid([FieldError(name, f"line {line} {cause}")], hint=remedy)
+    raise Invalid([FieldError(name, f"line {line} {NOT_UTF8}")], hint="Save the file as UTF-8.")
 
 
 def normalize_newlines(text: str) -> str:
@@ -92,32 +91,4 @@ def pasted_text_hint(text: str, error: str) -> str:
     return (
         f"That line or the line before it contains {_PASTED[character]}. Replace it with the plain ASCII "
         "character."
-    )
-
-
-def _cause(data: bytes) -> tuple[str, str]:
-    """Return why the data cannot be decoded, and a hint."""
-    if data.startswith(_UTF16_MARKS):
-        return (
-            "is not valid UTF-16, although the file starts with a UTF-16 byte order mark",
-            "Save the file again as UTF-8.",
-        )
-    if data[1:2] == b"\0" != data[:1]:
-        return (
-            "is not valid UTF-8 (it looks like UTF-16 without a byte order mark)",
-            "Save the file as UTF-8, or convert it: iconv -f utf-16le -t utf-8 OLD > NEW",
-        )
-    if _NO_TEXT.search(data):
-        return (
-            "contains binary data",
-            "Check that this is the right file and that it is not compressed.",
-        )
-    if not data.decode(errors="ignore").isascii():
-        return (
-            "is not valid UTF-8, although the rest of the file is",
-            "Retype the non-ASCII characters on that line and save the file as UTF-8.",
-        )
-    return (
-        "is not valid UTF-8 (it looks like Windows-1252 or Latin-1)",
-        "Save the file as UTF-8, or convert it: iconv -f windows-1252 -t utf-8 OLD > NEW",
     )

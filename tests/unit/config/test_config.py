@@ -149,7 +149,7 @@ def test_a_settings_file_accepts_the_usual_spellings(tmp_path, saved, setting, v
     [
         (
             "# für alle\n".encode("latin1"),
-            r"croncord.toml: line 1 is not valid UTF-8 (it looks like",
+            r"croncord.toml: line 1 is not valid UTF-8 text",
         ),
         (b'log_level = "LOUD"', "log_level: 'LOUD' is not one of debug, info, warning, error"),
         (b'http = "http://127.0.0.1:8000/"', "http: 'http://127.0.0.1:8000/' is a URL"),

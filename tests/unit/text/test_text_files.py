@@ -31,34 +31,22 @@ def test_a_text_says_the_same_however_it_was_saved(saved, tmp_path, monkeypatch)
 
 
 @pytest.mark.parametrize(
-    ("data", "message", "remedy"),
+    ("data", "line"),
     [
-        (
-            b"a\nK\xf6ln\n",
-            "x: line 2 is not valid UTF-8 (it looks like Windows-1252",
-            "-f windows-1252",
-        ),
-        (
-            "a\n–\n".encode("cp1252"),
-            "x: line 2 is not valid UTF-8 (it looks like Win",
-            "-f windows-1252",
-        ),
-        ("ö\r\n".encode() + b"\xf6", "x: line 2 is not valid UTF-8, although the rest", "Retype"),
-        (
-            "a=1\n".encode("utf-16-le"),
-            "x: line 1 is not valid UTF-8 (it looks like UTF-16",
-            "-f utf-16le",
-        ),
-        ("a\nb".encode("utf-16")[:-1], "x: line 2 is not valid UTF-16, although", "again as UTF-8"),
-        (b"\x1f\x8b\x08\x00\x00\x00", "x: line 1 contains binary data", "not compressed"),
-        (b"a\rb\0", "x: line 2 contains binary data", "right file"),
+        (b"a\nK\xf6ln\n", 2),
+        (b"\xef\xbb\xbfa\n\xf6\n", 2),
+        ("ö\r\n".encode() + b"\xf6", 2),
+        ("a=1\n".encode("utf-16-le"), 1),
+        ("a\nb".encode("utf-16")[:-1], 2),
+        (b"\x1f\x8b\x08\x00\x00\x00", 1),
+        (b"a\rb\0", 2),
     ],
 )
-def test_what_may_mean_several_things_is_refused_with_line_cause_and_remedy(data, message, remedy):
+def test_other_encodings_and_binary_data_are_rejected_with_the_line(data, line):
     with pytest.raises(Invalid) as refused:
         decode_text(data, "x")
-    assert refused.value.message.startswith(message)
-    assert remedy in refused.value.hint
+    assert refused.value.message == f"x: line {line} is not valid UTF-8 text"
+    assert refused.value.hint == "Save the file as UTF-8."
 
 
 def test_a_file_that_is_missing_or_endless_is_refused_by_name(tmp_path):

@@ -23,6 +23,7 @@ from croncord.features.imports.crontab.lines import (
 from croncord.features.imports.crontab.times import column_schedule, word_schedule
 from croncord.schedule import check_schedule, zone_info
 from croncord.text.credentials import is_credential
+from croncord.text.files import NOT_UTF8
 
 _ASSIGNMENT = re.compile(
     r"""(?:(["'])(?P<quoted>[^=]*?)\1|(?P<bare>[^\s=]+))[ \t]*=(?P<value>.*)"""
@@ -156,10 +157,7 @@ def _read(
 
 def _check_text(line: str) -> None:
     if _SURROGATE.search(line):
-        raise NotImported(
-            "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
-            "iconv -f windows-1252 -t utf-8 OLD > NEW"
-        )
+        raise NotImported(f"the line {NOT_UTF8}; save the file as UTF-8")
     if _CONTROL.search(line):
         raise NotImported("the line contains control characters")
 

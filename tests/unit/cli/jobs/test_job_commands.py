@@ -165,7 +165,7 @@ def test_all_wrong_values_are_reported_at_once(croncord, script):
 
 
 @pytest.mark.parametrize(
-    ("content", "said"), [(None, "cannot be read"), (b"\x7fELF\xff\xfe", "contains binary data")]
+    ("content", "said"), [(None, "cannot be read"), (b"\x7fELF\xff\xfe", "is not valid UTF-8")]
 )
 def test_a_script_that_cannot_be_used_is_refused(croncord, tmp_path, content, said):
     path = tmp_path / "file"

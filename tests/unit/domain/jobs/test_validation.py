@@ -213,7 +213,7 @@ def test_windows_line_endings_are_converted_unless_they_are_mixed(sent, kept):
 def test_a_script_that_is_not_utf8_is_refused_with_the_byte_and_a_way_out():
     with pytest.raises(Invalid, match="script: line 1 is not valid UTF-8") as caught:
         decode_script(b"ab\xff")
-    assert "iconv" in caught.value.hint
+    assert "as UTF-8" in caught.value.hint
     with pytest.raises(Invalid, match="bytes long"):
         decode_script(b"x" * (2 * SCRIPT_BYTES_MAX + 1))
 

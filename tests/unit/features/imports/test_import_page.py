@@ -215,7 +215,7 @@ async def test_a_file_that_is_no_text_is_refused_beside_its_field(page_client):
     file = io.BytesIO(b"5 4 * * * echo caf\xe9\n")
     form = {"csrf_token": page_client.csrf, "timezone": "UTC", "upload": file}
     page = await refused(await page_client.client.post("/jobs/import", data=form))
-    assert "iconv" in page
+    assert "the file as UTF-8" in page
 
 
 TIMER = (

@@ -72,7 +72,7 @@ async def test_uploaded_script_is_decoded(api, method, path, data):
 @pytest.mark.parametrize(
     ("texts", "script", "status", "said"),
     [
-        ([], "echo é".encode("latin-1"), 422, "iconv"),
+        ([], "echo é".encode("latin-1"), 422, "Save the file as UTF-8"),
         ([], b"", 422, "script: is empty"),
         ([], b"x" * (SCRIPT_BYTES_MAX + 1), 422, "at most 1048576"),
         ([], b"x" * 3 * SCRIPT_BYTES_MAX, 413, "at most 1 MiB"),

@@ -193,10 +193,7 @@ def test_what_is_unusual_is_noted(text, notes):
         ("* * * * * a\x01b", "the line contains control characters"),
         (
             "* * * * * a\udce9b",
-            (
-                "the line is not UTF-8 (probably Windows-1252 or Latin-1); convert the file: "
-                "iconv -f windows-1252 -t utf-8 OLD > NEW"
-            ),
+            ("the line is not valid UTF-8 text; save the file as UTF-8"),
         ),
         ("1A=b", "'1A' is not a valid environment variable name"),
         ("A='b", "the quote in the value is not closed"),

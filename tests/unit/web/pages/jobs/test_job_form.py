@@ -189,9 +189,9 @@ def test_a_file_with_mixed_line_ends_is_kept_and_reported():
     [
         (
             b"ok\n\xe4\n",
-            "x.sh: line 2 is not valid UTF-8 (it looks like Windows-1252 or Latin-1). Save",
+            "x.sh: line 2 is not valid UTF-8 text. Save",
         ),
-        (b"a\nb\0\n", "x.sh: line 2 contains binary data. Check"),
+        (b"a\nb\0\n", "x.sh: line 2 is not valid UTF-8 text. Save"),
     ],
 )
 def test_a_file_that_is_not_text_is_refused_with_its_line(data, message):
