@@ -12,13 +12,14 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.jobs.container_rules import EMPTY_SCRIPT_HINT, has_command, has_image
-from croncord.domain.jobs.validation import composed, read_job_without_patterns, tidy_script
+from croncord.domain.jobs.validation import composed, read_job_without_patterns
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.errors import ConfigError, Invalid
 from croncord.jobfiles.formats import CODE_FIELDS, format_of, jobs_in, parse_documents
 from croncord.jobfiles.lines import Lines
 from croncord.operations.job_plans import DesiredJobs, Location, Plan, PlanError
 from croncord.text.files import decode_text, normalize_newlines, pasted_text_hint
+from croncord.text.script_text import normalize_script
 
 ERRORS_MAX: Final = 1000
 
@@ -350,7 +351,7 @@ class _Reader:
         if path not in self._scripts:
             self._result.scripts.add(path)
             try:
-                self._scripts[path] = tidy_script(_text(self._read(path)))
+                self._scripts[path] = normalize_script(_text(self._read(path)))
             except FileError as error:
                 self._scripts[path] = error
         return self._scripts[path]

@@ -24,11 +24,11 @@ from croncord.protocol.script_syntax import (
 from croncord.service.concurrency_limit import Slots
 from croncord.service.jobs.script_check import (
     ScriptFacts,
-    as_it_runs,
     other_language,
     script_facts,
     variable_warnings,
 )
+from croncord.text.script_text import normalize_script
 
 REQUEST_SECONDS: Final = 10.0
 """The time for the syntax checks of one request. The next request continues with the others."""
@@ -98,7 +98,7 @@ class ScriptChecker:
             facts = script_facts(script.text, in_container=script.in_container)
             if facts.language and self._check_syntax and script.text.strip():
                 found[key] = Verdict(tuple(facts.findings), "failed")
-                entry = _Unchecked(key, as_it_runs(script.text), facts)
+                entry = _Unchecked(key, normalize_script(script.text), facts)
                 unchecked.setdefault(facts.language, []).append(entry)
             else:
                 found[key] = self._remember(key, Verdict(tuple(facts.findings), "unsupported"))

@@ -188,9 +188,7 @@ async def test_a_file_is_uploaded_without_scripts_too(node_window, node):
         {"name": "a.sh", "mimeType": "text/plain", "buffer": b"#!/bin/sh\r\necho from a.sh\r\n"}
     )
     await button(page, "Save").click()
-    await expect(
-        page.get_by_text("2 Windows line endings (CRLF) in a.sh were converted to LF.")
-    ).to_be_visible()
+    await expect(page.get_by_text("In a.sh, the line endings are converted to LF.")).to_be_visible()
     await button(page, "Run now").click()
     await logged(node, page, "from a.sh")
     await page.reload()

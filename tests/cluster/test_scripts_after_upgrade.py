@@ -57,11 +57,11 @@ def test_doctor_names_falsely_successful_scripts_until_they_are_repaired(tmp_pat
         node.stop()
         node.release = None
         fleet.start_cluster()
-        assert results() == [(0, ""), (0, "")]
-        assert named() == {"mac", "dump", "url", "body"}
+        assert results() == [(0, "done\n"), (0, "")]
+        assert named() == {"dump", "url", "body"}
 
         repairs = {it: script_from(CALLS[it]) for it in ("url", "body")}
-        for name, script in {"mac": SCRIPTS["mac"], "dump": SCRIPTS["checked"], **repairs}.items():
+        for name, script in {"dump": SCRIPTS["checked"], **repairs}.items():
             file.write_bytes(script.encode())
             assert croncord("job", "edit", name, "--script", file).returncode == 0
         assert named() == set()

@@ -43,7 +43,7 @@ from croncord.schedule import MONDAY_TO_FRIDAY, check_schedule
 from croncord.schedule.compile import is_spread
 from croncord.schedule.english import reject_english
 from croncord.text.files import decode_text
-from croncord.text.parsing import BOM
+from croncord.text.script_text import normalize_script
 
 SCHEDULES_MAX = 20
 ENVIRONMENT_ENTRIES_MAX = 500
@@ -116,7 +116,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
     _check_size(fields)
     tidy = plain_fields({n: value for n, value in fields.items() if n not in READ_ONLY})
     if isinstance(tidy.get("script"), str):
-        tidy["script"] = tidy_script(tidy["script"])
+        tidy["script"] = normalize_script(tidy["script"])
     checks = _CHECKS
     if needs_no_script({"script_bytes": fields.get("script_bytes"), **tidy}):
         tidy["script"] = ""
@@ -177,22 +177,6 @@ def _check_size(fields: Mapping[str, Any]) -> None:
                     message = f"is too large: a job may have at most {ENTRIES_MAX} list items and keys in total"
                     raise Invalid([FieldError(str(name)[:64], message)])
                 pending += item.values() if isinstance(item, dict) else item
-
-
-def tidy_script(text: str) -> str:
-    """Strip a byte order mark, and convert CRLF or CR to LF unless the line endings are mixed."""
-    text = text.removeprefix(BOM)
-    if has_cr_line_ends(text):
-        return text.replace("\r\n", "\n").replace("\r", "\n")
-    lines = text.count("\n")
-    return text.replace("\r\n", "\n") if lines and text.count("\r\n") == lines else text
-
-
-def has_cr_line_ends(text: str) -> bool:
-    """Check for classic Mac line endings. In a one-line command, a CR can be an argument."""
-    body = text.removeprefix(BOM).replace("\r\n", "\n").rstrip("\n")
-    is_file = body.lstrip().startswith("#") or body.endswith("\r")
-    return is_file and "\r" in body and "\n" not in body
 
 
 def decode_script(data: bytes) -> str:

@@ -6,18 +6,17 @@ from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
 from croncord.domain.jobs.field_table import LOG_TEXTS
-from croncord.domain.jobs.validation import has_cr_line_ends, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
 from croncord.protocol.script_syntax import Finding, Language
 from croncord.text.exit_status.pipes import HiddenFailure, hidden_failure
+from croncord.text.script_text import normalization_notes, normalize_script
 from croncord.text.shell_lines import LAST_COMMAND, SHELLS, leading_lines, statements
 from croncord.text.shell_parser import parse
 
 _LANGUAGES: Final[dict[str, Language]] = {"bash": "bash", "sh": "sh", "dash": "sh"}
 _PYTHON: Final = re.compile(r"python(?:3(?:\.(\d{1,3}))?)?")
-_BOM: Final = "\ufeff"
 _SHEBANG: Final = re.compile(r"\s*#! ?/")
 _OTHER_LANGUAGES: Final = (
     (
@@ -46,6 +45,7 @@ _USUAL_VARIABLE: Final = re.compile(
 _URL_CALL_OF_0_5: Final = "status=$(curl --disable --silent --show-error --globoff --compressed"
 """That release replaced variables only in headers."""
 _QUOTED_URL_OR_BODY: Final = re.compile(r"^(?:url|body)=(?:\$?'[^']*'|\\')+", re.MULTILINE)
+_STRING: Final = re.compile(r"""'[^']*'?|"[^"]*"?""")
 _STRAY_RETURN: Final = "a carriage return (CR) does not end this line. If it should, save the script with LF line endings"
 _STDOUT_TO_FILE: Final = re.compile(r"(?<![02-9>])>>? *(?!/dev/std|/proc/)[\w/~$.\"']")
 _STDOUT_TO_LOG: Final = re.compile(
@@ -75,15 +75,10 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     The syntax of a shell script for a container is checked with bash; that of Python in a container is
     not checked.
     """
-    crlf = text.count("\r\n")
-    lf = text.count("\n")
-    line_ends: Literal["lf", "crlf", "mixed"] = "mixed"
-    if crlf in (0, lf):
-        line_ends = "crlf" if crlf else "lf"
-    script = as_it_runs(text)
+    script = normalize_script(text)
     first = script.partition("\n")[0]
     interpreter = _interpreter(script, in_container=in_container)
-    findings = [(1, _STRAY_RETURN)] if "\r" in first.rstrip("\r") else []
+    findings = [(1, _STRAY_RETURN)] if "\r" in _STRING.sub("", first) else []
     if has_shebang := first.startswith("#!"):
         findings += [(1, it) for it in _shebang_findings(interpreter)]
     language = _language(interpreter)
@@ -114,18 +109,19 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
         # The image's sh may be bash, and its Python may have any version.
         language = None if language == "python" else "bash"
     lines = script.count("\n") + (not script.endswith("\n") and script != "")
-    notes = [*_normalization_notes(text, line_ends)]
-    return ScriptFacts(interpreter, language, lines, line_ends, notes, findings)
+    notes = [(1, note) for note in normalization_notes(text)]
+    return ScriptFacts(interpreter, language, lines, _line_ends(text), notes, findings)
+
+
+def _line_ends(text: str) -> Literal["lf", "crlf", "mixed"]:
+    if "\r\n" not in text:
+        return "lf"
+    return "crlf" if text.count("\r\n") == text.count("\n") else "mixed"
 
 
 def false_success_causes(spec: JobSpec) -> Iterator[tuple[str, str]]:
     """Yield each cause, with its remedy, for which a stored script can succeed without its work."""
-    script = spec.script
-    if has_cr_line_ends(script):
-        yield (
-            "the script has classic Mac line endings (CR), so it runs as one line",
-            "Upload the script again, which converts them: croncord job edit NAME --script FILE",
-        )
+    script = normalize_script(spec.script)
     if _sends_variable_name(spec):
         yield (
             "the script sends the text `${NAME}` in its URL or body, not the variable's value",
@@ -148,34 +144,6 @@ def _interpreter(script: str, *, in_container: bool) -> str:
     if script.startswith("#!"):
         return script.partition("\n")[0][2:].strip(" \t")
     return "/bin/sh" if in_container else "/bin/bash"
-
-
-def as_it_runs(text: str) -> str:
-    """Normalize a script as saving and starting it do."""
-    tidy = tidy_script(text)
-    return tidy.replace("\r\n", "\n") if _has_crlf_shebang(tidy) else tidy
-
-
-def _has_crlf_shebang(script: str) -> bool:
-    return script.startswith("#!") and script.partition("\n")[0].endswith("\r")
-
-
-def _normalization_notes(text: str, line_ends: str) -> Iterator[Finding]:
-    if text.startswith(_BOM):
-        yield 1, "the byte order mark (BOM) at the start of the script will be removed"
-    if has_cr_line_ends(text):
-        yield 1, "classic Mac line endings (CR) will be converted to LF"
-    elif line_ends == "crlf":
-        yield 1, "Windows line endings (CRLF) will be converted to LF"
-    elif line_ends == "mixed" and _has_crlf_shebang(text.removeprefix(_BOM)):
-        message = (
-            "the shebang (`#!`) line ends with CRLF; all line endings are converted to LF when "
-            "the script runs"
-        )
-        yield 1, message
-    elif line_ends == "mixed":
-        line = text.count("\n", 0, text.index("\r\n")) + 1
-        yield line, "the script mixes CRLF and LF line endings; they will not be converted"
 
 
 def _program(interpreter: str) -> str:

@@ -7,7 +7,7 @@ from email.message import Message
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 
-from croncord.domain.jobs.validation import tidy_script
+from croncord.text.script_text import normalize_script
 from tests.support.prerequisites import require
 from tests.support.waiting import HANG_SECONDS
 
@@ -75,7 +75,7 @@ def run_script(script, directory, **variables):
     """Run a script as it would be stored, without the proxies of the test's environment."""
     require("curl")
     path = directory / "script"
-    path.write_bytes(tidy_script(script).encode())
+    path.write_bytes(normalize_script(script).encode())
     return subprocess.run(
         [require("bash"), path],
         cwd=directory,

@@ -16,7 +16,7 @@ FORMS = {
     "POST /login": "/login | fill Username: ada | fill Password: correct horse battery | press Sign in | see Last 24 hours",
     "POST /preferences": "/jobs | press Account and display settings | press UTC | see Times in UTC",
     # A job and its runs
-    "POST /jobs/new": "/jobs | press New job | fill Name: plain | fill Schedule: @manual | upload Upload a file: #!/bin/sh / echo from a file | press Save | see 2 Windows line endings (CRLF) in plain.sh were converted to LF.",
+    "POST /jobs/new": "/jobs | press New job | fill Name: plain | fill Schedule: @manual | upload Upload a file: #!/bin/sh / echo from a file | press Save | see In plain.sh, the line endings are converted to LF.",
     "POST /jobs/import": "/jobs | press More ways to add jobs | press Import* | fill Content: 5 4 * * * /opt/sweep.sh | press Preview | see Nothing has been imported yet. | press Import selected jobs | see 1 job was imported",
     "POST /jobs/check": "/jobs/new | fill Name: plain | post /jobs/check | see job 'plain' already exists",
     "POST /jobs/try": "/jobs/new | fill Script: echo tried | press Test run | see The test run has started",

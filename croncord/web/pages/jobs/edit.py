@@ -10,7 +10,7 @@ from msgspec import to_builtins
 
 from croncord.domain.calendars import business_calendar, closed_by
 from croncord.domain.fields import write_fields
-from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
+from croncord.domain.jobs.validation import SCHEDULES_MAX
 from croncord.domain.model import SCRIPT_BYTES_MAX, TIMING_FIELDS, BusinessDays, Job, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
@@ -39,6 +39,7 @@ from croncord.service.plans.managed_views import managed_by
 from croncord.service.runs.retained import limit_text
 from croncord.state.cluster.retention import retention_limits
 from croncord.state.notifications.outbox import MUTES
+from croncord.text.script_text import normalize_script
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
@@ -286,7 +287,7 @@ class JobEditor:
             "is_heartbeat": typed.ticked("heartbeat"),
             "is_after_end": "@after-end" in f"{job.schedule} {after['schedule']}".lower(),
             "comparison": compare(
-                to_builtins(job), {**after, "script": tidy_script(after["script"])}
+                to_builtins(job), {**after, "script": normalize_script(after["script"])}
             ),
         }
         return await self._frame.page(request, "review.html", context)

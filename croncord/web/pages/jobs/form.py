@@ -4,7 +4,6 @@ Form fields have the API's names, with dots for nested fields. All input is kept
 invalid, so that the form can be shown again without loss.
 """
 
-import codecs
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +20,7 @@ from croncord.domain.jobs.field_text import (
     split_items_note,
 )
 from croncord.domain.jobs.input_fields import has_implied_retry_cap
-from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, has_cr_line_ends, tidy_script
+from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.operations.jobs import JobAnswer
@@ -41,6 +40,7 @@ from croncord.text.parsing import (
     size_text,
     text_lines,
 )
+from croncord.text.script_text import normalization_notes, normalize_script
 from croncord.web.pages.jobs import parameter_rows, url_template, wait_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
@@ -166,21 +166,8 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
     except Invalid as error:
         typed.problems.append(FieldError("script_file", f"{error.message}. {error.hint}"))
         return
-    tidy = tidy_script(text)
-    breaks = text.count("\r\n")
-    if data.startswith(codecs.BOM_UTF8):
-        typed.notes.append(f"The byte order mark at the start of {filename} was removed.")
-    elif data != text.encode():
-        typed.notes.append(f"{filename} was converted from UTF-16 to UTF-8.")
-    if has_cr_line_ends(text):
-        typed.notes.append(f"Classic Mac line endings (CR) in {filename} were converted to LF.")
-    elif breaks and "\r\n" not in tidy:
-        typed.notes.append(
-            f"{breaks:,} Windows line endings (CRLF) in {filename} were converted to LF."
-        )
-    elif breaks:
-        typed.notes.append(f"{filename} mixes CRLF and LF line endings. They were not converted.")
-    typed.values["script"] = tidy
+    typed.notes += [f"In {filename}, {note}." for note in normalization_notes(text)]
+    typed.values["script"] = normalize_script(text)
 
 
 def apply_templates(typed: Typed) -> None:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.jobs.validation import decode_script, read_job, tidy_script
+from croncord.domain.jobs.validation import decode_script, read_job
 from croncord.domain.model import SCRIPT_BYTES_MAX, Misfire, Retries, Target
 from croncord.errors import Invalid
 from croncord.service.jobs.views import spec_json
@@ -201,13 +201,13 @@ def test_a_tag_counts_once():
         ("a\r\nb\r\n", "a\nb\n"),
         ("a\r\nb", "a\nb"),
         ("\ufeff#!/bin/sh\r\n", "#!/bin/sh\n"),
-        ("a\r\nb\n", "a\r\nb\n"),
+        ("a\r\nb\n", "a\nb\n"),
         ("a\rb\n", "a\rb\n"),
         ("a", "a"),
     ],
 )
-def test_windows_line_endings_are_converted_unless_they_are_mixed(sent, kept):
-    assert tidy_script(sent) == kept
+def test_the_script_is_normalized(sent, kept):
+    assert read_job({**GOOD, "script": sent}).script == kept
 
 
 def test_a_script_that_is_not_utf8_is_refused_with_the_byte_and_a_way_out():

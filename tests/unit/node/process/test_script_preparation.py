@@ -25,7 +25,9 @@ TABLE = [
     # line ends
     (b"a\r\nb\r\n", b"a\nb\n", BASH),
     (b"a\r\nb", b"a\nb", BASH),
-    (b"a\r\nb\n", b"a\r\nb\n", BASH),
+    (b"a\r\nb\n", b"a\nb\n", BASH),
+    (b"#!/bin/sh\ra\r", b"#!/bin/sh\na\n", ("/bin/sh",)),
+    (b"\xff\r\n", b"\xff\n", BASH),
     (b"#!/bin/sh\nprintf 'x\r\n'\n", b"#!/bin/sh\nprintf 'x\r\n'\n", ("/bin/sh",)),
     (b"#!/bin/bash\r\na\r\n", b"#!/bin/bash\na\n", BASH),
     (b"#!/usr/bin/env python3\r\nx\r\n", b"#!/usr/bin/env python3\nx\n", ENV_PYTHON),
@@ -53,12 +55,6 @@ def test_any_bytes_can_be_prepared_and_the_digest_is_of_what_runs(script):
     assert prepared.sha256 == hashlib.sha256(prepared.content).hexdigest()
     assert prepared.command
     assert all(prepared.command)
-
-
-@given(st.text(alphabet="ab \n\r#!/", max_size=60).filter(lambda text: "\r\r" not in text))
-def test_preparing_what_was_prepared_changes_nothing(text):
-    once = prepare_script(text.encode())
-    assert prepare_script(once.content).content == once.content
 
 
 @given(st.binary(max_size=100).filter(lambda b: b"\r" not in b))

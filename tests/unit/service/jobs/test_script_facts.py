@@ -32,9 +32,9 @@ def test_the_interpreter_is_found(text, interpreter, language):
     ("text", "line", "words"),
     [
         ("\ufeffecho\n", 1, "byte order mark"),
-        ("a\r\nb\r\n", 1, "will be converted to LF"),
-        ("a\nb\r\nc\n", 2, "mixes CRLF and LF"),
-        ("#!/bin/sh\r\na\n", 1, "(`#!`) line ends with CRLF"),
+        ("a\r\nb\r\n", 1, "converted to LF"),
+        ("a\nb\r\nc\n", 1, "converted to LF"),
+        ("a\rb\n", 1, "carriage return"),
         ("#!\n", 1, "does not specify an interpreter"),
         ("#!bash\n", 1, "absolute path"),
         ("#!/usr/bin/env python3 -u\n", 1, "env -S"),

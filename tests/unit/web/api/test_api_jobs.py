@@ -334,11 +334,11 @@ async def test_cr_line_endings_are_converted(api, sent, stored):
         assert (await answer.json())["script"] == stored
 
 
-async def test_cr_inside_a_command_is_kept_with_a_warning(api):
+async def test_cr_inside_a_string_is_kept_without_a_warning(api):
     script = "tr -d '\r' <in >out\n"
     job = await (await api.ask("PUT", f"{JOBS}/x", json={"script": script})).json()
     assert job["script"] == script
-    assert "carriage return" in str(job["warnings"])
+    assert not job.get("warnings")
 
 
 @pytest.mark.parametrize("path", ["/api/v1/jobs/quiet/pause", "/api/v1/cluster/pause"])

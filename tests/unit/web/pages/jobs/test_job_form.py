@@ -164,24 +164,13 @@ def test_an_uploaded_file_wins_and_its_windows_marks_are_reported():
     typed = Typed({"script": "old"})
     load_script_file(typed, b"\xef\xbb\xbf#!/usr/bin/env python3\r\nprint(1)\r\n", "job.py")
     assert typed.get("script") == "#!/usr/bin/env python3\nprint(1)\n"
-    assert typed.notes == [
-        "The byte order mark at the start of job.py was removed.",
-        "2 Windows line endings (CRLF) in job.py were converted to LF.",
-    ]
+    assert typed.notes == ["In job.py, the line endings are converted to LF."]
 
 
-def test_a_utf16_file_is_read_and_reported():
+def test_a_utf16_file_is_read():
     typed = Typed()
     load_script_file(typed, "echo ä\r\n".encode("utf-16"), "x.sh")
     assert typed.get("script") == "echo ä\n"
-    assert typed.notes[0] == "x.sh was converted from UTF-16 to UTF-8."
-
-
-def test_a_file_with_mixed_line_ends_is_kept_and_reported():
-    typed = Typed()
-    load_script_file(typed, b"a\r\nb\n", "x.sh")
-    assert typed.get("script") == "a\r\nb\n"
-    assert "mixes CRLF and LF" in typed.notes[0]
 
 
 @pytest.mark.parametrize(

@@ -117,7 +117,7 @@ async def test_an_uploaded_file_wins_over_the_text_box(page_client):
     job = await page_client.backend.services.jobs.get(ADMIN, "up")
     assert job.script == "#!/usr/bin/env python3\nprint('file')\n"
     page = await page_client.text("/jobs/up")
-    assert "2 Windows line endings (CRLF) in job.py were converted to LF." in page
+    assert "In job.py, the line endings are converted to LF." in page
 
 
 async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(page_client):
