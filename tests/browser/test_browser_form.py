@@ -10,7 +10,6 @@ import pytest
 from croncord.domain.jobs.validation import read_job
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
-from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.preferences import CommonRoutes
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.backend.services import ADMIN, PASSWORD
@@ -90,20 +89,6 @@ async def test_a_script_is_written_as_in_an_editor(desk_tab):
     await desk_tab.press("Shift", "Tab")  # who only comes by goes on
     await desk_tab.until("!['script', 'script_file'].includes(document.activeElement.name)")
     await desk_tab.holds("Script", "if true\nthen\n    ls\necho 1")
-
-
-async def test_typing_continues_the_template_and_a_pasted_script_replaces_it(desk_tab):
-    await desk_tab.go("/jobs/new")
-    await desk_tab.until("document.activeElement.name === 'name'")
-    await desk_tab.run("document.getElementById('f-script').focus()")
-    await desk_tab.type("ls")
-    await desk_tab.holds("Script", f"{NEW_SCRIPT}ls")
-    await desk_tab.fill("Name", "#!/bin/sh")
-    for key in "ac":
-        await desk_tab.press("Control", key)
-    await desk_tab.fill("Script", NEW_SCRIPT)
-    await desk_tab.press("Control", "v")
-    await desk_tab.holds("Script", "#!/bin/sh")
 
 
 async def test_the_url_template_writes_the_script_and_can_be_undone(desk_window, backend):

@@ -63,7 +63,7 @@ function jobOf(form, fields) {
     const holder = group ? (job[group] ??= {}) : job;
     holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
   }
-  if (job.script?.trim() === form.elements.script.dataset.template.trim()) delete job.script;
+  if (!job.script?.trim()) delete job.script;
   delete job[job.heartbeat ? "script" : "ping_grace_seconds"];
   const rows = (selector) => [...form.querySelectorAll(selector)].map((row) => rowOf(row, data)).filter((it) => !it.remove);
   const parameters = rows(".parameter").filter((it) => Object.keys(it).length > 1);

@@ -109,7 +109,7 @@ function startScript(form) {
   const hint = document.getElementById("script-hint");
 
   const describe = () => {
-    const alone = image.value && ["", text.dataset.template.trim()].includes(text.value.trim());
+    const alone = image.value && !text.value.trim();
     if (command.value || args.value) facts.textContent = "Leave empty: the container runs a command";
     else if (alone) facts.textContent = "No commands: the image runs its own";
     else if (text.value.startsWith("#!")) facts.textContent = "";

@@ -55,18 +55,6 @@ function startKeys(box) {
   });
 }
 
-// Typing continues the untouched template, and a pasted script with a shebang replaces it.
-function startTemplate(box) {
-  const isUntouched = () => box.value.trim() === box.dataset.template.trim();
-  if (isUntouched()) box.setSelectionRange(box.value.length, box.value.length);
-  box.addEventListener("paste", (event) => {
-    const pasted = event.clipboardData.getData("text").trimStart();
-    if (!isUntouched() || !pasted.startsWith("#!")) return;
-    event.preventDefault();
-    type(box, pasted.replaceAll("\r\n", "\n"), 0, box.value.length);
-  });
-}
-
 function startNumbers(box) {
   const numbers = box.previousElementSibling;
   let shown = 0;
@@ -117,6 +105,7 @@ function startOverlay(box, errors) {
 
   const paint = () => {
     overlay.replaceChildren(); // if empty, the textarea shows its text
+    if (!box.value) return; // and its placeholder
     const height = parseFloat(getComputedStyle(box).lineHeight);
     const first = Math.max(0, Math.floor(box.scrollTop / height) - OVERSCAN);
     const shown = document.createElement("pre");
@@ -156,7 +145,6 @@ function startFindings(box, errors, paint) {
 export function startScriptBox(form) {
   const box = form.elements.script;
   startKeys(box);
-  startTemplate(box);
   startNumbers(box);
   const errors = new Map(); // line → message
   startFindings(box, errors, startOverlay(box, errors));

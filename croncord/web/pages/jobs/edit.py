@@ -49,9 +49,8 @@ from croncord.web.pages.jobs import parameter_rows, url_template, wait_rows
 from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
-    NEW_SCRIPT,
     Typed,
-    apply_templates,
+    apply_url_template,
     errors_by_field,
     fields_from,
     listed,
@@ -86,7 +85,7 @@ BUSY_MINUTE_RUNS = 30
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
 _SCHEDULE_CHARACTERS_MAX = 900
 _HOURLY = "0 * * * *"
-_NEW = spec_json(JobSpec(name="", script=NEW_SCRIPT, schedule=(_HOURLY,)))
+_NEW = spec_json(JobSpec(name="", script="", schedule=(_HOURLY,)))
 _PRESET_DROPPED = (
     "This job depends on other jobs, so the form changed its default hourly schedule to @manual. "
     "Save again to run the job only after its upstream jobs. To also run it on a schedule, enter "
@@ -481,7 +480,6 @@ class JobEditor:
             "search_words": search_words,
             "run_on": run_on.choice_of(typed),
             "run_on_options": run_on.options(typed, [node.name for node in nodes]),
-            "new_script": NEW_SCRIPT,
             "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(caller),
             "kinds": JOB_KINDS,
@@ -617,7 +615,7 @@ async def _submitted(request: web.Request) -> Typed:
             typed.problems.append(FieldError("script_file", message))
         else:
             load_script_file(typed, upload.data, upload.filename)
-    apply_templates(typed)
+    apply_url_template(typed)
     return typed
 
 

@@ -87,9 +87,6 @@ _FIRST = (
 )
 _ORDER = dict.fromkeys((*_FIRST, *sorted(NAMES)))
 
-NEW_SCRIPT = "#!/bin/bash\nset -euo pipefail\n\n"
-"""The template in a new form. Left unchanged, it is not a script."""
-_NO_COMMANDS = ("", "#!/bin/bash", NEW_SCRIPT.strip())
 _WHEN_EMPTY = {name: value_of({}, name) for name in ("business_days.week", "day_starts_at")}
 _CONDITIONS = ("success", "failure", "always")
 
@@ -170,32 +167,17 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
     typed.values["script"] = normalize_script(text)
 
 
-def apply_templates(typed: Typed) -> None:
-    """Settle the script as the browser does if it runs JavaScript."""
-    if typed.ticked("heartbeat"):
-        return
-    script = typed.get("script")
-    template = NEW_SCRIPT.strip()
-    rest = script.removeprefix(template).lstrip()
-    # A stored script stays as it is.
-    if not typed.get("job_id") and script.startswith(template) and rest.startswith("#!"):
-        typed.values["script"] = rest
-        typed.notes.append("The script has its own shebang, so it replaced the template.")
+def apply_url_template(typed: Typed) -> None:
+    """Write the script for the fields of “Call a URL”, unless the browser has done that."""
     has_call = any(typed.get(name) for name in url_template.TITLES if name != "call.method")
-    if has_call and not typed.get(url_template.WRITTEN):
-        _write_url_script(typed)
-    elif not _script(typed) and script.strip() and not typed.get("container.image"):
-        # Validation would call it empty.
-        typed.problems.append(FieldError("script", "has no commands; add them or upload a file"))
-
-
-def _write_url_script(typed: Typed) -> None:
+    if not has_call or typed.get(url_template.WRITTEN) or typed.ticked("heartbeat"):
+        return
     try:
         script = url_template.script_from(typed.values)
     except Invalid as error:
         typed.problems.extend(error.errors)
         return
-    if typed.get("script").strip() not in (*_NO_COMMANDS, script.strip()):
+    if typed.get("script").strip() not in ("", script.strip()):
         message = "would replace the script in the editor; clear either the script or these fields"
         typed.problems.append(FieldError("call.url", message))
         return
@@ -237,10 +219,8 @@ def _without_hidden_input(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _script(typed: Typed) -> str:
-    # A stored job may have a script without commands, and must stay editable.
-    is_stored = typed.get("job_id") and not any(map(typed.get, ARGUMENT_LISTS))
     script = typed.get("script")
-    return "" if script.strip() in _NO_COMMANDS and not is_stored else script
+    return script if script.strip() else ""
 
 
 def _arguments(typed: Typed, fields: dict[str, Any], name: str) -> None:

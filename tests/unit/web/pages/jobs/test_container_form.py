@@ -4,7 +4,6 @@ from croncord.domain.model import Container
 from croncord.operations.bulk_edit import BulkChanges, BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.jobs import JobFields
 from croncord.service.plans.bulk_edit import BulkEditService
-from croncord.web.pages.jobs.form import NEW_SCRIPT
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 
@@ -19,7 +18,7 @@ SAVED = Container(image="tools:1", command=("tool", "<a b>"), volumes=("/a:/a", 
 async def page_client(backend):
     async with open_pages(backend) as page_client:
         await page_client.sign_in("operator")
-        typed = {"script": NEW_SCRIPT, "container.volumes": "/a:/a\r\n/b:/b:ro"}
+        typed = {"script": "", "container.volumes": "/a:/a\r\n/b:/b:ro"}
         assert (await page_client.post("/jobs/new", FORM | CONTAINER | typed)).status == 303
         yield page_client
 
@@ -80,7 +79,7 @@ async def test_script_check_does_not_assume_the_interpreters_of_the_host(backend
     assert (report.script.interpreter, report.script.findings) == ("/bin/sh", [])
 
 
-@pytest.mark.parametrize("script", ["", NEW_SCRIPT])
+@pytest.mark.parametrize("script", ["", " \r\n"])
 async def test_image_without_a_script_runs_alone(page_client, backend, script):
     typed = {"name": "own", "script": script, "container.image": "a", "container.args": "'<a b>'"}
     typed |= {"container.user": "app", "container.network_name": "db", "container.shm_size": "1G"}

@@ -12,7 +12,6 @@ from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.service.jobs.views import spec_json
 from croncord.state.tables.job_versions import VERSIONS_KEPT
-from croncord.web.pages.jobs.form import NEW_SCRIPT
 from croncord.web.pages.jobs.form_parts.search_words import SYNONYMS
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.servers.url_target import run_script, url_target
@@ -211,26 +210,12 @@ async def test_the_preview_names_the_nodes_unless_run_on_says_it_all(admin):
         assert ("nodes match" in page) == bool(expected), query
 
 
-async def test_the_untouched_template_is_not_a_script(admin):
+async def test_a_new_job_starts_with_an_empty_script_which_cannot_be_saved(admin):
     form = await form_at(admin, "/jobs/new") | {"name": "backup"}
-    assert "set -euo pipefail" in form["script"]
+    assert not form["script"]
     page = await refused(await admin.post("/jobs/new", form))
     assert "1 error to fix" in page
-    assert "has no commands" in page
-
-
-@pytest.mark.parametrize(("typed", "start"), [("#!/bin/sh\nls\n", ""), ("ls\n", NEW_SCRIPT)])
-async def test_only_a_script_with_a_shebang_replaces_the_template(admin, typed, start):
-    script = (NEW_SCRIPT + typed).replace("\n", "\r\n")
-    await admin.post("/jobs/new", name="backup", schedule="@manual", script=script)
-    assert saved(admin).script == start + typed
-
-
-@pytest.mark.parametrize("script", [NEW_SCRIPT, f"{NEW_SCRIPT}#!/bin/sh\n"])
-async def test_a_stored_script_is_not_taken_for_the_template(admin, script):
-    await admin.backend.job(script=script)
-    await admin.post(EDIT, await form_at(admin, EDIT) | {"script": script, "owner": "ops"})
-    assert (saved(admin).script, saved(admin).owner) == (script, "ops")
+    assert "is empty" in page
 
 
 async def test_the_url_template_becomes_the_script_without_javascript(admin, tmp_path):
