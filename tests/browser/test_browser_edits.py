@@ -123,15 +123,6 @@ async def test_parameter_defaults_keep_their_line_breaks_and_spaces(
     assert {it.name: it.default for it in job.parameters} == EXACT_DEFAULTS
 
 
-async def test_carriage_returns_stay_until_the_script_is_edited(desk_window, backend):
-    script = "cat <<END\nid,total\r\nEND\n"
-    await backend.job("report", script=script)
-    await save_with(desk_window, "/jobs/report/edit", "description")
-    assert (await backend.services.jobs.get(ADMIN, "report")).script == script
-    await save_with(desk_window, "/jobs/report/edit", "script")
-    await expect(desk_window.page.get_by_text("carriage returns (CR) were")).to_be_visible()
-
-
 async def save_with(window, path, field):
     await window.go(path)
     await window.page.locator(f'[name="{field}"]').evaluate("it => it.value = 'changed'")

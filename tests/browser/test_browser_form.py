@@ -508,8 +508,7 @@ async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_
     hand = await desk_window.context.new_cdp_session(page)
     for what in ("dragEnter", "dragOver", "drop"):
         await hand.send("Input.dispatchDragEvent", {"type": what, **drag})
-    await expect(page.get_by_text("2 Windows line endings were converted to LF.")).to_be_visible()
-    await expect(page.get_by_text("Its byte order mark was removed.")).to_be_visible()
+    await expect(page.get_by_text("the line endings are converted to LF.")).to_be_visible()
     await expect(script).to_have_value("#!/bin/sh\necho dropped\n")
     await button(page, "Save").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("dropped")

@@ -167,7 +167,7 @@ async def test_a_windows_python_file_of_300_kb_is_uploaded_and_runs(node_window)
     await page.get_by_label("Upload a file").set_input_files(
         {"name": "report.py", "mimeType": "text/x-python", "buffer": body}
     )
-    await expect(page.get_by_text("Windows line endings were converted to LF")).to_be_visible()
+    await expect(page.get_by_text("the line endings are converted to LF")).to_be_visible()
     await button(page, "Save").click()
     await button(page, "Run now").click()
     await expect(page.locator(".badge.state")).to_have_text("Succeeded")

@@ -64,6 +64,7 @@ function jobOf(form, fields) {
     holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
   }
   if (!job.script?.trim()) delete job.script;
+  else if (data.get("script.cr")) job.script = job.script.replaceAll(data.get("script.cr"), "\r");
   delete job[job.heartbeat ? "script" : "ping_grace_seconds"];
   const rows = (selector) => [...form.querySelectorAll(selector)].map((row) => rowOf(row, data)).filter((it) => !it.remove);
   const parameters = rows(".parameter").filter((it) => Object.keys(it).length > 1);

@@ -10,6 +10,7 @@ import { startScriptBox } from "./script-box.js";
 import { startUrlTemplate } from "./url-template.js";
 
 const WAIT_MS = 150;
+const UPLOAD_MS = 30_000;
 const IN_PREVIEW = /^(name|job_id|version|heartbeat|schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image|notify|inherited|turned_on|expect_within|must_end_by)/;
 
 function startPreview(form) {
@@ -107,6 +108,8 @@ function startScript(form) {
   const { script: text, script_file: file, "container.image": image, "container.command": command, "container.args": args } = form.elements;
   const facts = form.querySelector("[data-script-facts]");
   const hint = document.getElementById("script-hint");
+  const symbol = form.elements["script.cr"];
+  const legend = document.getElementById("script-cr");
 
   const describe = () => {
     const alone = image.value && !text.value.trim();
@@ -114,30 +117,36 @@ function startScript(form) {
     else if (alone) facts.textContent = "No commands: the image runs its own";
     else if (text.value.startsWith("#!")) facts.textContent = "";
     else facts.textContent = `Without a #! line, it runs with /bin/${image.value ? "sh" : "bash"}`;
+    legend.hidden = !symbol.value || !text.value.includes(symbol.value);
+    legend.firstChild.textContent = symbol.value;
   };
 
-  async function load(source) {
-    try {
-      if (source.size > Number(file.dataset.max)) throw new RangeError();
-      const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
-      const content = decoder.decode(await source.arrayBuffer());
-      if (content.includes("\0")) throw new TypeError();
-      const breaks = content.split("\r\n").length - 1;
-      text.value = content.replace("\ufeff", "");
-      file.value = "";
-      const notes = [`${source.name} is loaded in the editor but not saved.`];
-      if (content.startsWith("\ufeff")) notes.push("Its byte order mark was removed.");
-      if (breaks) notes.push(`${breaks} Windows line endings were converted to LF.`);
-      hint.textContent = notes.join(" ");
-      text.dispatchEvent(new Event("input", { bubbles: true }));
-    } catch (error) {
-      const why = error instanceof RangeError ? "larger than 1 MiB" : "not UTF-8 text";
-      hint.textContent = `${source.name} is ${why} and will be rejected.`;
-    }
+  async function read(source) {
+    const body = new FormData();
+    body.set("csrf_token", form.elements.csrf_token.value);
+    body.set(file.name, source.slice(0, Number(file.dataset.max) + 1), source.name); // enough to be too large
+    const request = { method: "POST", body, headers: { "X-Croncord-Live": "upload" }, signal: AbortSignal.timeout(UPLOAD_MS) };
+    const response = await fetch(urlFor("/jobs/check"), request);
+    if (!response.ok || response.redirected) throw new Error(response.statusText);
+    return response.json();
   }
 
-  for (const it of [text, image, command, args]) it.addEventListener("input", describe);
-  file.addEventListener("change", () => file.files[0] && load(file.files[0]));
+  // A selected file overrides the editor when the form is saved, so the editor is locked until it is cleared.
+  async function load() {
+    const [source] = file.files;
+    text.readOnly = Boolean(source);
+    if (!source) return;
+    const answer = await read(source).catch(() => ({ error: `${source.name} was not loaded. Try again in a moment.` }));
+    if (file.files[0] !== source) return; // the user has chosen another file
+    file.value = "";
+    text.readOnly = false;
+    hint.className = answer.error ? "err" : "hint";
+    hint.textContent = answer.error ?? [`${source.name} is loaded in the editor but not saved.`, ...answer.notes].join(" ");
+    for (const [name, value] of Object.entries(answer.values ?? {})) setValue(form.elements[name], value);
+  }
+
+  for (const it of [text, symbol, image, command, args]) it.addEventListener("input", describe);
+  file.addEventListener("change", load);
   document.addEventListener("click", ({ target }) => {
     const line = Number(target.dataset?.caret);
     if (!line) return;
@@ -147,6 +156,7 @@ function startScript(form) {
     text.scrollTop = ((line - 4) * text.scrollHeight) / text.value.split("\n").length;
   });
   describe();
+  load();
 }
 
 // Submit the form for a test run, and show the response beside it.

@@ -128,6 +128,7 @@ function startFindings(box, errors, paint) {
     const body = new FormData();
     body.set("csrf_token", box.form.elements.csrf_token.value);
     body.set("script", box.value);
+    body.set("script.cr", box.form.elements["script.cr"].value);
     body.set(image.name, image.value);
     const headers = { "X-Croncord-Live": "script" };
     const response = await fetch(urlFor("/jobs/check"), { method: "POST", body, headers, signal });

@@ -323,6 +323,8 @@ class JobEditor:
         """Validate the form without saving. Without JavaScript, show the form again."""
         if request.headers.get("X-Croncord-Live") == "url":
             return await _url_script(request)
+        if request.headers.get("X-Croncord-Live") == "upload":
+            return await _uploaded_script(request)
         typed = await self._read_form(request)
         caller = _overriding(auth.caller(request), typed)
         ref = request.query.get("job", "")
@@ -628,6 +630,14 @@ async def _url_script(request: web.Request) -> web.Response:
     except Invalid as error:
         errors = (f"{url_template.TITLES[it.field]}: {it.message}." for it in error.errors)
         return web.json_response({"error": " ".join(errors)})
+
+
+async def _uploaded_script(request: web.Request) -> web.Response:
+    """Return the editor's values for an uploaded file, or the reason why it is rejected."""
+    typed = await _submitted(request)
+    if typed.problems:
+        return web.json_response({"error": typed.problems[0].message})
+    return web.json_response({"values": typed.values, "notes": typed.notes})
 
 
 def _overriding(caller: Caller, typed: Typed) -> Caller:

@@ -7,6 +7,7 @@ invalid, so that the form can be shown again without loss.
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain, count
 from typing import Any
 
 import msgspec
@@ -69,6 +70,7 @@ _HIDDEN = (
     "inherited.notify.channels",  # the job's routed or default channels at that time
     "turned_on",  # the events that the form has turned on for a threshold or heartbeat
     "shown.run_on",  # the choice of nodes when the form was shown
+    "script.cr",  # the symbol that stands for a carriage return in the editor, if it has any
 )
 _EXACT = frozenset({"script", "environment", "call.body", *LINES})
 """The fields whose surrounding spaces count."""
@@ -87,6 +89,7 @@ _FIRST = (
 )
 _ORDER = dict.fromkeys((*_FIRST, *sorted(NAMES)))
 
+_SPARE_SYMBOLS_START = ord("\N{SQUARED LATIN CAPITAL LETTER R}")
 _WHEN_EMPTY = {name: value_of({}, name) for name in ("business_days.week", "day_starts_at")}
 _CONDITIONS = ("success", "failure", "always")
 
@@ -133,7 +136,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values["after"] = "\n".join(_after_line(it["job"], it["on"]) for it in job["after"])
     values |= parameter_rows.typed_rows(value_of(job, "parameters"))
     values |= wait_rows.typed_rows(value_of(job, "wait_for"))
-    values["script"] = job["script"]
+    values |= editor_values(job["script"])
     values |= {name: command_text(value_of(job, name)) for name in ARGUMENT_LISTS}
     for name in ("container.volumes", "for_each.items"):
         values[name] = "\n".join(map(listed, value_of(job, name)))
@@ -156,6 +159,21 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     return Typed(values)
 
 
+def editor_values(text: str) -> dict[str, str]:
+    """Return the form fields for a script.
+
+    A text area turns a carriage return, as in `sed 's/^M$//'`, into a line break. The editor
+    therefore shows a symbol in its place, which the script does not use itself.
+    """
+    script = normalize_script(text)
+    if "\r" not in script:
+        return {"script": script, "script.cr": ""}
+    used = set(script)
+    symbols = chain("\N{SYMBOL FOR CARRIAGE RETURN}", map(chr, count(_SPARE_SYMBOLS_START)))
+    symbol = next(it for it in symbols if it not in used)
+    return {"script": script.replace("\r", symbol), "script.cr": symbol}
+
+
 def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
     """Load an uploaded script into the form, recording errors and conversions in `typed`."""
     try:
@@ -164,7 +182,7 @@ def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
         typed.problems.append(FieldError("script_file", f"{error.message}. {error.hint}"))
         return
     typed.notes += [f"In {filename}, {note}." for note in normalization_notes(text)]
-    typed.values["script"] = normalize_script(text)
+    typed.values |= editor_values(text)
 
 
 def apply_url_template(typed: Typed) -> None:
@@ -182,7 +200,7 @@ def apply_url_template(typed: Typed) -> None:
         typed.problems.append(FieldError("call.url", message))
         return
     typed.values = {name: text for name, text in typed.values.items() if name not in _CALL}
-    typed.values["script"] = script
+    typed.values |= editor_values(script)
 
 
 def fields_from(typed: Typed) -> dict[str, Any]:
@@ -220,6 +238,8 @@ def _without_hidden_input(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _script(typed: Typed) -> str:
     script = typed.get("script")
+    if symbol := typed.get("script.cr"):
+        script = script.replace(symbol, "\r")
     return script if script.strip() else ""
 
 

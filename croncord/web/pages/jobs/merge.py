@@ -86,8 +86,6 @@ def edited_job(job: JobAnswer, typed: Typed) -> dict[str, Any]:
     sent = ((name, re.sub(r"\r\n?", "\n", text)) for name, text in shown.items())
     untouched = fields_from(typed_from_post(sent))
     changed = {name: it for name, it in fields_from(typed).items() if it != untouched.get(name)}
-    if "\r" in job.script and "\r" not in changed.get("script", job.script):
-        typed.notes.append("The script's carriage returns (CR) were converted to LF line endings.")
     # `state` shows that an unchecked Paused box is meant to end the pause.
     return merge_into_job(job, changed) | {"state": job.state}
 
@@ -105,7 +103,8 @@ def _parsed(typed: Typed) -> dict[str, Any]:
 
 
 def _field_of(key: str) -> str:
-    return key.partition(".")[0] if key.startswith(("parameters.", "wait_for.")) else key
+    is_part = key.startswith(("parameters.", "wait_for.", "script."))
+    return key.partition(".")[0] if is_part else key
 
 
 def _conflicts(names: list[str], saved: Typed, mine: Typed) -> list[FieldConflict]:

@@ -218,6 +218,23 @@ async def test_a_new_job_starts_with_an_empty_script_which_cannot_be_saved(admin
     assert "is empty" in page
 
 
+@pytest.mark.parametrize("script", ["tr -d '\r'\n", "sed 's/\r/␍/'\n", "echo ␍\n"])
+async def test_editing_keeps_carriage_returns_apart_from_their_symbol(admin, script):
+    await admin.backend.job(script=script)
+    form = await form_at(admin, EDIT)
+    assert "\r" not in form["script"].replace("\r\n", "\n")
+    await admin.post(EDIT, form | {"script": form["script"] + "date\r\n"})
+    assert saved(admin).script == script + "date\n"
+
+
+async def test_merge_keeps_the_carriage_returns_of_a_newer_script(admin):
+    await admin.backend.job()
+    form = await form_at(admin, EDIT)
+    await admin.post(EDIT, form | {"script": "tr -d '\r'\n"})
+    await admin.post(EDIT, form | {"owner": "ops"})
+    assert (saved(admin).script, saved(admin).owner) == ("tr -d '\r'\n", "ops")
+
+
 async def test_the_url_template_becomes_the_script_without_javascript(admin, tmp_path):
     with url_target() as target:
         call = {
