@@ -6,6 +6,7 @@ import sys
 from croncord.cli.output import interruptible
 from croncord.errors import ConfigError
 from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
+from croncord.text.parsing import trim_single_line
 
 
 def read_line(prompt: str) -> str:
@@ -37,4 +38,4 @@ def read_value(source: str | None, prompt: str = "Value: ") -> str:
     file = source or STANDARD_INPUT
     with interruptible():
         text = decode_text(read_bytes(file), name_of(file))
-    return text.removesuffix("\n").removesuffix("\r")
+    return trim_single_line(text).removesuffix("\n").removesuffix("\r")

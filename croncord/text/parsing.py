@@ -91,6 +91,12 @@ def text_lines(text: str) -> list[str]:
     return [line for line in re.split(r"[\r\n]", text.removeprefix(BOM)) if line.strip()]
 
 
+def trim_single_line(text: str) -> str:
+    """Remove the line breaks and blank lines around a one-line value. Several lines stay as they are."""
+    lines = text_lines(text)
+    return lines[0] if len(lines) == 1 else text
+
+
 def has_comma_of_prose(text: str) -> bool:
     """Whether `parse_list` splits at a comma that a space follows, as in `Smith, John`."""
     return bool(re.search(r", +[^\s,]", _ENTRY.sub(lambda it: re.sub(r"\S", "x", it[0]), text)))

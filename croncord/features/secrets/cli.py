@@ -43,7 +43,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     source.add_argument(
         "--file",
         metavar="FILE|-",
-        help="read the value from this file; one trailing newline is removed",
+        help="read the value from this file; the last newline is removed, as are blank lines around a one-line value",
     )
     put.add_argument(
         "--tag",

@@ -8,7 +8,7 @@ from croncord.features.secrets.operations import SecretCheck, SecretDefinition, 
 from croncord.features.secrets.service import SecretService
 from croncord.operations import Input
 from croncord.service import Caller
-from croncord.text.parsing import parse_list
+from croncord.text.parsing import parse_list, trim_single_line
 from croncord.web import auth
 from croncord.web.forms import Form
 from croncord.web.pages.frame import Frame, see_other
@@ -53,7 +53,7 @@ class SecretPages:
         return await self._frame.page(request, "secret_form.html", context, status=form.status)
 
     async def put(self, caller: Caller, post: Form) -> web.Response:
-        value = str(post.get("value", "")).replace("\r\n", "\n")
+        value = trim_single_line(str(post.get("value", "")).replace("\r\n", "\n"))
         reference = text_of(post, "from")
         body = {
             "value": None if reference and not value else value,

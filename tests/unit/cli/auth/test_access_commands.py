@@ -124,6 +124,20 @@ def test_secrets_are_encrypted_with_the_current_cluster_secret(croncord, node, t
     }
 
 
+@pytest.mark.parametrize(
+    ("saved", "value"),
+    [
+        (b"s3cr3t-value\n\n", "s3cr3t-value"),
+        (b"\r\n s3cr3t-value \r\n \r\n", " s3cr3t-value "),
+        (b"first line\nsecond line\n\n", "first line\nsecond line\n"),
+    ],
+)
+def test_blank_lines_are_not_part_of_a_one_line_secret(croncord, node, tmp_path, saved, value):
+    (tmp_path / "value").write_bytes(saved)
+    croncord("secret", "set", "TOKEN", "--file", str(tmp_path / "value"))
+    assert node.backend.secrets._vault.open("TOKEN", node.state.secrets["TOKEN"].sealed) == value
+
+
 def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path):
     file = tmp_path / "value"
     file.write_bytes(b"\xef\xbb\xbfs3cr3t-value\r\n")  # as Notepad saves it

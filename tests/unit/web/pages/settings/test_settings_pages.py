@@ -86,6 +86,12 @@ async def test_a_token_is_shown_once_rotated_and_revoked(page_client):
     await refused(await page_client.post("/settings/tokens", name="ci", role="viewer", expires="x"))
 
 
+async def test_blank_lines_are_not_part_of_a_one_line_secret(page_client, backend):
+    await page_client.post("/settings/secrets", name="TOKEN", value=f"{SECRET}\r\n\r\n")
+    sealed = backend.replica.state.secrets["TOKEN"].sealed
+    assert backend.secrets._vault.open("TOKEN", sealed) == SECRET
+
+
 async def test_a_secret_is_set_and_never_comes_back(page_client):
     page = await note(
         page_client,
