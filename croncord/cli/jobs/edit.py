@@ -143,7 +143,7 @@ async def create_job(client: Transport, args: argparse.Namespace) -> None:
         echo(f"Its ping URL will not be shown again:\n  {url}")
         echo("On the host that runs the job, report each exit code:")
         echo(
-            f'  YOUR_COMMAND; curl -fsS --max-time 10 --retry 3 --retry-all-errors -X POST "{url}/$?"'
+            f'  YOUR_COMMAND; curl -fsSL --max-redirs 0 --max-time 10 --retry 3 --retry-all-errors -X POST "{url}/$?"'
         )
 
 
@@ -172,7 +172,7 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     if args.new_name is not None:
         fields["name"] = args.new_name
     if args.command is None and "script" not in fields:
-        hint = "To make the job call a URL, use --command 'curl -fsS URL'."
+        hint = "To make the job call a URL, use --command 'curl -fsSL --max-redirs 0 URL'."
         await require_node_url(client, args, hint)
     job = await get_job(client, args.jobs[0])
     inherited = (await inherited_lists(client, args, [job.json]))[job.value.id]
