@@ -1,9 +1,8 @@
 """Cron expressions compiled to bit masks over local (wall clock) time.
 
-This is the only module that uses croniter, and only to parse and validate. Its own search for the
-next time duplicates or loses runs around DST changes and is 20 to 160 times slower. The attributes
-used here (`expanded`, `nth_weekday_of_month`, `nearest_weekday`) are undocumented,
-so tests compare every kind of field with croniter.
+This is the only module that uses croniter, and only to expand numbers, ranges and steps. Its own
+search for the next time duplicates or loses runs around DST changes and is 20 to 160 times slower.
+Its attribute `expanded` is undocumented, so tests compare every kind of field with other evaluators.
 
 Wall seconds and days count from 1970-01-01T00:00:00 local time. Searches cover at most 41 calendar
 years and end in 2199.
@@ -29,6 +28,9 @@ _NEW_YEARS_DAY = [date(y, 1, 1).toordinal() - _EPOCH for y in range(FIRST_YEAR, 
 _ALL_DAYS = 0xFFFFFFFE
 _ALL_MONTHS = 0x1FFE
 _ALL_WEEKDAYS = 0x7F
+_DAY_COLUMN = 2
+_MONTH_COLUMN = 3
+_WEEKDAY_COLUMN = 4
 
 
 class DayRule(NamedTuple):
@@ -188,20 +190,36 @@ def _hours(column: str) -> frozenset[int]:
 
 @lru_cache(maxsize=4096)
 def _day_rule(day_text: str, month_text: str, weekday_text: str) -> DayRule:
-    parsed = _parse(f"* * {day_text} {month_text} {weekday_text}")
-    columns: Sequence[Sequence[int | str]] = parsed.expanded
-    day, month, weekday = columns[2:]
-    nearest = next(iter(parsed.nearest_weekday), 0)
-    nth: dict[int, set[int | str]] = {int(k): {*n} for k, n in parsed.nth_weekday_of_month.items()}
+    """Compile the date fields.
+
+    Entries with L, W or # are read here. croniter takes any list of 31 days or 7 weekdays for `*`,
+    even `2-31,l`.
+    """
+    days = day_text.split(",")
+    weekdays = weekday_text.split(",")
+    plain_days = [it for it in days if it != "l" and not it.endswith("w")]
+    plain_weekdays = [it for it in weekdays if not _is_nth(it)]
     return DayRule(
-        days=_mask((d for d in day if d != nearest), range(1, 32)),
-        last_day="l" in day,
-        nearest=nearest,
-        months=_mask(month, range(1, 13)),
-        weekdays=_mask((d for d in weekday if d not in nth), range(7)),
-        nth=frozenset((k, n if isinstance(n, int) else 0) for k, ns in nth.items() for n in ns),
+        days=_mask(plain_days, _DAY_COLUMN, range(1, 32)),
+        last_day="l" in days,
+        nearest=int(day_text[:-1]) if day_text.endswith("w") else 0,
+        months=_mask([month_text], _MONTH_COLUMN, range(1, 13)),
+        weekdays=_mask(plain_weekdays, _WEEKDAY_COLUMN, range(7)),
+        nth=frozenset(_nth(it) for it in weekdays if _is_nth(it)),
         both=day_text.startswith("*") or weekday_text.startswith("*"),
     )
+
+
+def _is_nth(entry: str) -> bool:
+    return entry.startswith("l") or "#" in entry
+
+
+def _nth(entry: str) -> tuple[int, int]:
+    """Return the weekday and the occurrence of `1#2` or `l5`."""
+    if entry.startswith("l"):
+        return int(entry[1:]), 0
+    weekday, _, occurrence = entry.partition("#")
+    return int(weekday), int(occurrence)
 
 
 def _parse(expression: str) -> "croniter":
@@ -214,12 +232,18 @@ def _parse(expression: str) -> "croniter":
 
 
 def _numbers(column: Iterable[int | str], everything: range) -> list[int]:
-    """Return the numbers of an expanded field, which may hold `'*'` beside numbers, and `'l'`."""
+    """Return the numbers of an expanded field, which may hold `'*'` beside numbers."""
     values = list(column)
     if "*" in values:
         return list(everything)
     return [v for v in values if isinstance(v, int)]
 
 
-def _mask(column: Iterable[int | str], everything: range) -> int:
-    return sum(1 << v for v in set(_numbers(column, everything)))
+def _mask(entries: Sequence[str], column: int, everything: range) -> int:
+    """Return the bits of the numbers, ranges and steps in one column of an expression."""
+    if not entries:
+        return 0
+    columns = ["*"] * 5
+    columns[column] = ",".join(entries)
+    expanded = _parse(" ".join(columns)).expanded[column]
+    return sum(1 << v for v in set(_numbers(expanded, everything)))
