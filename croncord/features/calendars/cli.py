@@ -177,7 +177,7 @@ async def set_calendar(client: Transport, args: argparse.Namespace) -> None:
 
 async def import_file(client: Transport, args: argparse.Namespace) -> None:
     name = str(args.file)
-    text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX), name)
+    text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX))
     try:
         await _import(client, args, text=text)
     except Invalid as invalid:

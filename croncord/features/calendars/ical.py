@@ -1,6 +1,6 @@
 """Parsing of iCalendar files (RFC 5545) into periods, with recurrences expanded.
 
-Only an event's times and its cancellation status matter. `icalendar` parses lines, values and time
+Only an event's times, version and cancellation matter. `icalendar` parses lines, values and time
 zones (IANA names, Windows names and definitions in the file). `dateutil` expands recurrences from
 shortly before the window, in wall time, so they keep their hour across DST changes.
 
@@ -10,7 +10,7 @@ subprocess with a timeout.
 
 import warnings
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from functools import partial
@@ -38,12 +38,14 @@ _RELEVANT_PROPERTIES = frozenset(
     {
         "TZID",
         "UID",
+        "SEQUENCE",
         "STATUS",
         "DTSTART",
         "DTEND",
         "DURATION",
         "RRULE",
         "RDATE",
+        "EXRULE",
         "EXDATE",
         "RECURRENCE-ID",
     }
@@ -82,6 +84,12 @@ class _Component(NamedTuple):
     @property
     def is_cancelled(self) -> bool:
         return self.text("STATUS").upper() == "CANCELLED"
+
+    @property
+    def version(self) -> int:
+        """The `SEQUENCE`; 0 if it is missing or not a number."""
+        text = self.text("SEQUENCE")
+        return int(text) if text.isdecimal() else 0
 
 
 class _Change(NamedTuple):
@@ -127,9 +135,9 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
     if not text.strip():
         raise Invalid([FieldError("text", "is empty")])
     components = list(_components(text))
-    events = [component for component in components if component.kind == "VEVENT"]
     zones = {zone.text("TZID"): zone.line for zone in components if zone.kind == "VTIMEZONE"}
     calendar = _Calendar(text, zones, zone_info(timezone), now)
+    events = _newest_versions([it for it in components if it.kind == "VEVENT"], calendar)
     replaced: dict[str, set[date]] = defaultdict(set)
     excluded: dict[str, set[date]] = defaultdict(set)
     changes: dict[str, list[_Component]] = defaultdict(list)
@@ -158,6 +166,21 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
     return tuple(sorted((*kept, *upcoming), key=attrgetter("start", "end")))
 
 
+def _newest_versions(events: Iterable[_Component], calendar: "_Calendar") -> list[_Component]:
+    """Drop each event that the file also has with a higher `SEQUENCE`.
+
+    Events with the same `SEQUENCE` all count, because some providers use one `UID` for all holidays.
+    """
+    newest: dict[Hashable, int] = defaultdict(int)
+    identified = []
+    for event in events:
+        with _reporting_line(event):
+            identity = event.text("UID") or event.line, *calendar.named(event, "RECURRENCE-ID")
+            newest[identity] = max(newest[identity], event.version)
+        identified.append((identity, event))
+    return [event for identity, event in identified if event.version == newest[identity]]
+
+
 @contextmanager
 def _reporting_line(event: _Component) -> Iterator[None]:
     """Convert errors to Invalid, with the line on which the event begins."""
@@ -172,7 +195,7 @@ def _reporting_line(event: _Component) -> Iterator[None]:
 
 
 def _components(text: str) -> Iterator[_Component]:
-    """Yield each component at its END line, with only the relevant properties."""
+    """Yield each component at its END line, with the relevant properties that have a value."""
     inside: list[_Component] = []
     number = 1
     for number, line in _unfolded_lines(text):
@@ -190,8 +213,8 @@ def _components(text: str) -> Iterator[_Component]:
                     number, f"expected END:{inside[-1].kind[:32]}, found END:{kind[:32]}"
                 )
             yield inside.pop()
-        elif name in _RELEVANT_PROPERTIES:
-            inside[-1].properties[name].append(_property(number, line))
+        elif name in _RELEVANT_PROPERTIES and (found := _property(number, line)).value:
+            inside[-1].properties[name].append(found)
     if inside:
         raise _line_error(number, "the file is truncated: END:VCALENDAR is missing")
 
@@ -260,6 +283,8 @@ class _Calendar:
                     hour = listed if isinstance(listed, datetime) else begin.start
                     starts.add(datetime.combine(listed, hour.time()))
         left_out = {begin.listed(it) for it in (*replaced, *self.named(event, "EXDATE"))}
+        for line in event.properties.get("EXRULE", ()):
+            left_out.update(self._series(line, begin, low, high))
         for start in starts:
             if low <= start <= high and left_out.isdisjoint((start, start.date())):
                 change = _Change(start, timedelta(0), length)
@@ -321,8 +346,7 @@ class _Calendar:
         self, line: _Property, begin: _Begin, low: datetime, high: datetime
     ) -> Iterator[datetime]:
         """Yield the start times of a recurrence rule from `low` to `high`."""
-        pairs = (part.partition("=") for part in line.value.upper().split(";") if part)
-        fields = {name.strip(): value.strip() for name, _, value in pairs}
+        fields = _rule_parts(line.value)
         if until := fields.pop("UNTIL", ""):
             last = begin.listed(self.moments(line._replace(value=until))[0])
             end = last if isinstance(last, datetime) else datetime.combine(last, time.max)
@@ -338,7 +362,7 @@ class _Calendar:
 
     def _values(self, line: _Property) -> list[_Value]:
         found = []
-        for part in line.value.upper().split(","):
+        for part in line.value.upper().removesuffix(",").split(","):
             text = part.strip()
             # Dates have no zone, and a time that ends in Z is in UTC.
             is_local = text[:1].isdigit() and "T" in text and not text.endswith("Z")
@@ -383,11 +407,26 @@ class _TzdataZones(ZONEINFO):
 _KNOWN_ZONES = TZP(_TzdataZones())
 
 
+def _rule_parts(rule: str) -> dict[str, str]:
+    """Return the parts of a recurrence rule that restrict it."""
+    parts = {}
+    for part in rule.upper().replace(" ", "").split(";"):
+        name, equals, value = part.partition("=")
+        is_empty = not name or (equals and not value)
+        # Some programs write COUNT=-1 or COUNT=0 for a series without a limit.
+        is_unlimited = name == "COUNT" and value in {"-1", "0"}
+        if not is_empty and not is_unlimited and not name.startswith("X-"):
+            parts[name] = value
+    return parts
+
+
 def _rule(fields: dict[str, str], start: datetime, low: datetime) -> Iterable[datetime]:
     """Return a rule's occurrences. Without COUNT, skip ahead to shortly before `low`."""
     interval = int(fields.get("INTERVAL", "1"))
     if interval < 1:
         raise ValueError("INTERVAL must be at least 1")
+    if int(fields.get("COUNT", "1")) < 1:
+        raise ValueError("COUNT must be at least 1")
     if "COUNT" not in fields and start < low:
         if fields["FREQ"] not in {"MONTHLY", "YEARLY"}:
             step = timedelta(days=interval * (7 if fields["FREQ"] == "WEEKLY" else 1))

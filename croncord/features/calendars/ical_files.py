@@ -1,5 +1,6 @@
 """Decoding of iCalendar files, and the request and response of the calendar reader."""
 
+import codecs
 import re
 from datetime import datetime
 from typing import Final
@@ -8,7 +9,6 @@ import msgspec
 
 from croncord.domain.calendar_model import Period
 from croncord.errors import FieldError
-from croncord.text.files import decode_text, normalize_newlines
 
 BYTES_MAX: Final = 16 * 2**20
 """Enough for 10,000 events with descriptions and attendees. Past events count only by size."""
@@ -31,9 +31,11 @@ class Answer(msgspec.Struct, frozen=True):
     hint: str = ""
 
 
-def calendar_text(data: bytes, name: str) -> str:
-    """Decode an iCalendar file. Raises Invalid for the field `name`.
+def calendar_text(data: bytes) -> str:
+    """Decode an iCalendar file. Its dates are ASCII, so other text need not be valid UTF-8.
 
     Lines may be folded in the middle of a multi-byte character.
     """
-    return normalize_newlines(decode_text(_SPLIT_CHARACTER.sub(rb"\1\3\2", data), name))
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", errors="replace")
+    return _SPLIT_CHARACTER.sub(rb"\1\3\2", data).decode("utf-8-sig", errors="replace")

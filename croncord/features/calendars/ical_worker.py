@@ -28,7 +28,7 @@ def _answer(data: bytes) -> Answer:
     signal.setitimer(signal.ITIMER_PROF, SECONDS + SECONDS_PER_MEGABYTE * len(data) / 2**20)
     try:
         request = msgspec.msgpack.decode(data, type=Request)
-        text = calendar_text(request.data, "text")
+        text = calendar_text(request.data)
         return Answer(periods=read_periods(text, request.timezone, request.now))
     except Invalid as invalid:
         return Answer(errors=invalid.errors, hint=invalid.hint)

@@ -29,9 +29,8 @@ def test_a_calendar_file_is_imported(croncord, tmp_path):
     status, out, _ = croncord("calendar", "import", "holidays", str(path))
     assert (status, out.splitlines()[0]) == (0, "holidays: jobs do not run during these times.")
     assert "period" in out
-    path.write_bytes(b"BEGIN:VCALENDAR\nSUMMARY:\xff")
-    status, _, err = croncord("calendar", "import", "holidays", str(path))
-    assert (status, f"{path}: line 2 is not valid UTF-8" in err) == (2, True)
+    path.write_bytes(path.read_bytes().replace(b"RRULE", b"SUMMARY:\xff\nRRULE"))
+    assert croncord("calendar", "import", "holidays", str(path))[0] == 0
     path.write_text("BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:soon\nEND:VEVENT\nEND:VCALENDAR\n")
     status, _, err = croncord("calendar", "import", "holidays", str(path))
     assert (status, f"{path}: line 3: 'SOON' cannot be parsed" in err) == (2, True)

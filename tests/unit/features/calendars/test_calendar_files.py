@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.errors import Invalid
+from croncord.features.calendars.ical import read_periods
 from croncord.features.calendars.ical_files import calendar_text
 from croncord.features.calendars.ical_reader import CalendarReader
 from croncord.service.large_inputs import LargeInputs
@@ -17,8 +18,14 @@ HOLIDAY = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nSUMMARY:Allerheiligé\nDTSTART;VALUE=D
 def test_a_line_may_be_folded_inside_a_character(end):
     plain = HOLIDAY.format("").encode().replace(b"\n", end)
     folded = plain.replace("é".encode(), b"\xc3" + end + b" \xa9")
-    assert "Allerheiligé\n " in calendar_text(folded, "file")
-    assert calendar_text(plain, "file") == HOLIDAY.format("")
+    assert f"Allerheiligé{end.decode()} " in calendar_text(folded)
+    assert calendar_text(plain) == plain.decode()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "latin-1", "cp850"])
+def test_the_dates_are_read_in_any_encoding(encoding):
+    (period,) = read_periods(calendar_text(HOLIDAY.format("").encode(encoding)), "UTC", NOW)
+    assert period.start == datetime(2027, 11, 1, tzinfo=UTC)
 
 
 async def test_a_file_is_read_in_a_process_of_its_own():

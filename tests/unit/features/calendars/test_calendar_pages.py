@@ -93,9 +93,6 @@ async def test_a_calendar_comes_from_a_file_and_keeps_its_periods(page_client):
     typed = {"name": "summer", "kind": "blackout", "timezone": "UTC"}
     page = await refused(await send_file(page_client, b"<html>", typed))
     assert "line 1: a calendar must begin with BEGIN:VCALENDAR" in page
-    page = await refused(await send_file(page_client, b"BEGIN:VCALENDAR\nSUMMARY:\xfc", typed))
-    assert "line 2 is not valid UTF-8" in page
-    assert "Save the file as UTF-8" in page
     page = await refused(await send_file(page_client, b" " * (3 * 2**20), typed))
     assert (
         "a.ics is larger than 2 MiB; use `croncord calendar import` for files up to 16 MiB" in page

@@ -208,7 +208,7 @@ def test_past_events_take_no_room_from_those_to_come():
         (["DTSTART;TZID=Mars/Olympus:20270301T100000"], 4, "'Mars/Olympus' is unknown"),
         ([*NINE, "RRULE:FREQ=DAILY;NONSENSE=1"], 6, "cannot be parsed"),
         ([*NINE, "RRULE:FREQ=DAILY;INTERVAL=0"], 6, "INTERVAL must be at least 1"),
-        ([*NINE, "RRULE:"], 6, "cannot be parsed"),
+        ([*NINE, "RRULE:COUNT=3"], 6, "cannot be parsed"),
         (["DTSTART:20270301T100000Z", "DURATION:a while"], 5, "cannot be parsed"),
         (["DTSTART:20270301T100000Z", "DURATION:20270301"], 5, "is not a duration such as PT2H"),
         (
@@ -273,3 +273,45 @@ def test_an_old_series_continues_as_if_computed_from_its_beginning(rule, interva
     assert found == {
         time.replace(tzinfo=UTC) for time in times if after - timedelta(hours=1) < time < until
     }
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["RRULE:FREQ=WEEKLY;COUNT=3", "RRULE:", "EXDATE:", "RDATE;VALUE=DATE:", "RECURRENCE-ID: "],
+        ["RRULE:FREQ=WEEKLY;COUNT=3;BYMONTH=;INTERVAL=;X-END=NEVER"],
+        ["RRULE:FREQ=WEEKLY;COUNT=-1;UNTIL=20270119"],
+        ["RRULE:FREQ=WEEKLY;COUNT=0;UNTIL=20270119"],
+        ["RRULE:FREQ=WEEKLY;COUNT=4", "EXDATE:20270125T080000Z,", "SEQUENCE:first"],
+        ["RRULE:FREQ=DAILY;COUNT=20", "EXRULE:FREQ=WEEKLY;BYDAY=TU,WE,TH,FR,SA,SU"],
+    ],
+)
+def test_series_as_providers_write_them(lines):
+    assert periods(event(*NINE, *lines)) == MONDAYS
+
+
+def test_a_negative_count_is_named():
+    with pytest.raises(Invalid, match="COUNT must be at least 1"):
+        periods(event(*NINE, "RRULE:FREQ=WEEKLY;COUNT=-2"))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_only_the_newest_version_of_an_event_counts(order):
+    older = event(*NINE, "RRULE:FREQ=WEEKLY;COUNT=5", "EXDATE:20270111T080000Z", "SEQUENCE:9")
+    newer = event(*NINE, "RRULE:FREQ=WEEKLY;COUNT=3", "SEQUENCE:10")
+    assert periods(*[older, newer][::order]) == MONDAYS
+    assert periods(*[WEEKLY, event("STATUS:CANCELLED", "SEQUENCE:1")][::order]) == []
+
+
+def test_an_override_has_its_own_versions():
+    second = "RECURRENCE-ID:20270111T080000Z"
+    older = event(second, *begin("2027-01-12 09:00"), "SEQUENCE:1")
+    newer = event(second, *begin("2027-01-13 09:00"), "SEQUENCE:2")
+    assert periods(WEEKLY, older, newer) == [MONDAYS[0], "01-13T08:00/01-13T09:00", MONDAYS[2]]
+
+
+def test_events_that_are_not_versions_of_each_other_all_count():
+    later = begin("2027-01-11 09:00")
+    assert periods(event(*NINE), event(*later)) == MONDAYS[:2]
+    without_uid = ("BEGIN:VEVENT", *NINE, "END:VEVENT")
+    assert periods(without_uid, ("BEGIN:VEVENT", *later, "SEQUENCE:3", "END:VEVENT")) == MONDAYS[:2]
