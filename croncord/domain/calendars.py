@@ -9,7 +9,7 @@ all other times. A run must pass all calendars of its job.
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, time, timedelta
 from functools import cached_property, lru_cache
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
@@ -286,6 +286,37 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
         weekdays=tuple(day for day in WEEKDAYS if day in spec.weekdays),
         times=spec.times,
         periods=periods,
+    )
+
+
+def with_days_moved(spec: CalendarSpec, former: CalendarSpec) -> CalendarSpec:
+    """Move the whole days that `spec` keeps from `former` into its own time zone.
+
+    A period from midnight to midnight stands for dates, such as a holiday. Other periods keep
+    their instants, and so do new ones.
+    """
+    if spec.timezone == former.timezone:
+        return spec
+    kept = set(former.periods)
+    old_zone = zone_info(former.timezone)
+    new_zone = zone_info(spec.timezone)
+
+    def moved(period: Period) -> Period:
+        is_endless = period.start.year == MINYEAR or period.end.year == MAXYEAR  # would overflow
+        if is_endless or period not in kept:
+            return period
+        first = period.start.astimezone(old_zone).date()
+        end = period.end.astimezone(old_zone).date()
+        is_whole = period == _whole_days(first, end, old_zone)
+        return _whole_days(first, end, new_zone) if is_whole else period
+
+    return replace(spec, periods=tuple(map(moved, spec.periods)))
+
+
+def _whole_days(first: date, end: date, zone: ZoneInfo) -> Period:
+    return Period(
+        start=datetime.combine(first, time(), zone).astimezone(UTC),
+        end=datetime.combine(end, time(), zone).astimezone(UTC),
     )
 
 

@@ -10,6 +10,7 @@ from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
+from croncord.domain.fields import write_fields
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.ical_files import BYTES_MAX, calendar_text
@@ -78,6 +79,15 @@ def add_parser(nouns: Nouns[Any]) -> None:
         metavar="FROM-TO",
         help="time of day, such as 09:00-17:00; repeatable",
     )
+    edit = add_verb(
+        verbs,
+        "edit",
+        connected(edit_calendar),
+        "change the time zone of a calendar, and keep its dates",
+        example="croncord calendar edit holidays --tz Europe/Berlin",
+    )
+    edit.add_argument("calendar", metavar="NAME", help="calendar name")
+    edit.add_argument("--tz", "--timezone", required=True, metavar="ZONE", help="new time zone")
     load = add_verb(
         verbs,
         "import",
@@ -171,6 +181,13 @@ def _print_calendar(calendar: ops.CalendarView) -> None:
 async def set_calendar(client: Transport, args: argparse.Namespace) -> None:
     names = ("kind", "description", "dates", "weekdays", "times")
     body = {name: getattr(args, name) for name in names} | {"timezone": args.tz}
+    definition = ops.CalendarDefinition(calendar=args.calendar, body=body)
+    print_reply(args, await client.call(ops.PUT_CALENDAR, definition), _print_calendar)
+
+
+async def edit_calendar(client: Transport, args: argparse.Namespace) -> None:
+    held = await client.call(ops.GET_CALENDAR, ops.CalendarQuery(calendar=args.calendar))
+    body = write_fields(held.value) | {"timezone": args.tz}
     definition = ops.CalendarDefinition(calendar=args.calendar, body=body)
     print_reply(args, await client.call(ops.PUT_CALENDAR, definition), _print_calendar)
 

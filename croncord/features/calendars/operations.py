@@ -113,7 +113,8 @@ PUT_CALENDAR = Operation(
     "PUT /api/v1/calendars/{calendar}",
     CalendarDefinition,
     CalendarView,
-    "Create or replace a calendar",
+    "Create or replace a calendar. If its time zone changes, the periods that it keeps and that "
+    "cover whole days move to the new zone",
     role="operator",
     body_schema=CalendarSpec,
 )

@@ -9,9 +9,10 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from croncord.domain.calendar_model import CalendarSpec
-from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
+from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar, with_days_moved
 from croncord.domain.fields import write_fields
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.calendars.operations import (
@@ -175,6 +176,8 @@ class CalendarPages:
             return await self._calendars.import_file(caller, name, typed["file"].data, fields)
         if typed["url"]:
             return await self._calendars.import_url(caller, name, typed["url"], fields)
+        if typed["periods"]:
+            return await self._calendars.save(caller, _without_file(name, typed, existing))
         definition = CalendarDefinition(calendar=name, body=fields | _kept(typed, existing))
         return await self._calendars.put(caller, definition)
 
@@ -185,12 +188,10 @@ class CalendarPages:
 
         An uploaded file's periods are kept in the form, so that it need not be uploaded again.
         """
-        fields = _fields(typed) | {"name": name}
         if not typed["file"]:
-            kept = _kept(typed, existing)
-            is_followed = bool(kept.pop("source", None) or typed["url"])
-            return read_calendar(fields | kept, may_be_empty=is_followed)
-        spec = await self._calendars.read_file(caller, name, typed["file"].data, fields)
+            return _without_file(name, typed, existing)
+        spec = await self._calendars.read_file(caller, name, typed["file"].data, _fields(typed))
+        typed["periods_zone"] = spec.timezone
         typed["periods"] = " ".join(f"{iso_utc(p.start)}/{iso_utc(p.end)}" for p in spec.periods)
         return spec
 
@@ -255,6 +256,19 @@ def _fields(typed: Typed) -> dict[str, Any]:
     return fields | {key: _SEPARATOR.split(typed[key]) if typed[key] else [] for key in _LISTS}
 
 
+def _without_file(name: str, typed: Typed, existing: CalendarView | None) -> CalendarSpec:
+    """Return the calendar with the periods that the form keeps, in the form's time zone."""
+    kept = _kept(typed, existing)
+    is_followed = bool(kept.pop("source", None) or typed["url"])
+    fields = _fields(typed) | kept | {"name": name}
+    spec = read_calendar(fields, may_be_empty=is_followed)
+    if typed["periods"]:
+        return with_days_moved(spec, read_calendar(fields | {"timezone": typed["periods_zone"]}))
+    if existing is not None:
+        return with_days_moved(spec, replace(spec, timezone=existing.timezone))
+    return spec
+
+
 def _kept(typed: Typed, existing: CalendarView | None) -> dict[str, Any]:
     """Return the periods of the previewed file, or else the calendar's existing ones."""
     if typed["periods"]:
@@ -279,6 +293,7 @@ async def _typed(request: web.Request) -> dict[str, Any]:
         "url": str(post.get("value", "")).strip(),
         "forget": bool(post.get("forget")),
         "periods": str(post.get("periods", "")),
+        "periods_zone": str(post.get("periods_zone", typed["timezone"])),
         "file": file if isinstance(file, Upload) else None,
     }
 

@@ -7,7 +7,13 @@ import msgspec
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
-from croncord.domain.calendars import Hours, named_hours, needs_dates, read_calendar
+from croncord.domain.calendars import (
+    Hours,
+    named_hours,
+    needs_dates,
+    read_calendar,
+    with_days_moved,
+)
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.feeds import CalendarFeeds
@@ -64,18 +70,19 @@ class CalendarService:
         caller.require("operator")
         name = request.calendar
         tidy = {key: value for key, value in request.body.items() if key not in _READ_ONLY}
-        source = None
-        if tidy.pop("source", None):
-            held = (await self._state_client.read()).calendars.get(name)
-            source = None if held is None else held.source
+        held = (await self._state_client.read()).calendars.get(name)
+        keeps_source = tidy.pop("source", None)
+        source = held.source if held and keeps_source else None
         spec = read_calendar({"name": name} | tidy, may_be_empty=source is not None)
         if spec.name != name:
             message = f"is {spec.name!r} in the request body but {name!r} in the URL"
             raise Invalid([FieldError("name", message)])
+        if held is not None:
+            spec = with_days_moved(spec, held.spec)
         if source is not None:
             # Refresh now, because the time zone may have changed.
             source = msgspec.structs.replace(source, next_at=self._state_client.now())
-        return await self._put(caller, spec, source)
+        return await self.save(caller, spec, source)
 
     @implements(ops.IMPORT_CALENDAR)
     async def import_ical(self, caller: Caller, request: ops.CalendarImport) -> CalendarView:
@@ -95,7 +102,7 @@ class CalendarService:
 
         Recurring events are expanded from one year ago to five years ahead; import again to extend.
         """
-        return await self._put(caller, await self.read_file(caller, name, data, fields))
+        return await self.save(caller, await self.read_file(caller, name, data, fields))
 
     async def read_file(self, caller: Caller, name: str, data: bytes, fields: Json) -> CalendarSpec:
         """Return what `import_file` would save."""
@@ -124,11 +131,13 @@ class CalendarService:
         # Validate the other fields first, so that an invalid time zone is not blamed on the file.
         spec = read_calendar(fields | {"name": name}, may_be_empty=True)
         periods, source = await self._feeds.begin(name, url, spec.timezone)
-        return await self._put(caller, msgspec.structs.replace(spec, periods=periods), source)
+        return await self.save(caller, msgspec.structs.replace(spec, periods=periods), source)
 
-    async def _put(
+    async def save(
         self, caller: Caller, spec: CalendarSpec, source: CalendarSource | None = None
     ) -> CalendarView:
+        """Create or replace a calendar that `read_calendar` has checked."""
+        caller.require("operator")
         change = CalendarChange(spec, self._state_client.now())
         await change.prepare(self._state_client.state)
         calendar: Calendar = await self._state_client.propose(

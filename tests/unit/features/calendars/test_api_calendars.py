@@ -72,3 +72,20 @@ async def test_a_large_file_is_read(api):
     headers = {"Content-Type": "application/json"}
     answer = await api.ask("POST", PATH + "/import", data=body, headers=headers)
     assert answer.status == 200, await answer.text()
+
+
+async def test_whole_days_follow_the_time_zone_and_other_periods_stay(api):
+    def period(start, end):
+        return {"start": f"2027-{start}:00:00.000Z", "end": f"2027-{end}:00:00.000Z"}
+
+    meeting = period("06-01T00", "06-01T09")
+    # Santiago skips the midnight of 5 September.
+    in_utc = [period("09-05T00", "09-06T00"), period("12-24T00", "12-27T00"), meeting]
+    in_santiago = [period("09-05T04", "09-06T03"), period("12-24T03", "12-27T03"), meeting]
+    added = period("07-01T00", "07-02T00")
+    await put(api, {"periods": in_utc})
+    await put(api, {"periods": [*in_utc, added], "timezone": "America/Santiago"})
+    shown = await api.get(PATH)
+    assert shown["periods"] == [*in_santiago, added]
+    await put(api, shown | {"timezone": "UTC"})
+    assert (await api.get(PATH))["periods"] == [*in_utc, added]

@@ -36,6 +36,21 @@ def test_a_calendar_file_is_imported(croncord, tmp_path):
     assert (status, f"{path}: line 3: 'SOON' cannot be parsed" in err) == (2, True)
 
 
+def test_holidays_follow_a_new_time_zone(croncord, node, tmp_path):
+    path = tmp_path / "holidays.ics"
+    path.write_text(
+        "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20200704\nRRULE:FREQ=YEARLY\n"
+        "END:VEVENT\nEND:VCALENDAR\n"
+    )
+    croncord("calendar", "import", "holidays", str(path), "--allowed")
+    assert croncord("calendar", "edit", "holidays", "--tz", "Asia/Tokyo")[0] == 0
+    spec = node.state.calendars["holidays"].spec
+    assert (spec.kind, spec.timezone) == ("allowed", "Asia/Tokyo")
+    assert {f"{it.start:%m-%d %H}/{it.end:%m-%d %H}" for it in spec.periods} == {
+        "07-03 15/07-04 15"
+    }
+
+
 def test_a_calendar_is_read_from_a_url(croncord, tmp_path):
     path = tmp_path / "address"
     with http_sink() as server:

@@ -161,3 +161,23 @@ async def test_what_would_come_of_a_file_is_shown_first_and_saved_without_choosi
     await refused(
         await page_client.post("/calendars/new", looked | {"name": "b", "periods": "x/y"})
     )
+
+
+async def test_holidays_follow_the_time_zone_after_a_preview_and_after_an_edit(page_client):
+    def starts():
+        periods = page_client.backend.replica.state.calendars["summer"].spec.periods
+        return {f"{it.start:%m-%d %H:%M}" for it in periods}
+
+    typed = {"name": "summer", "kind": "blackout", "timezone": "UTC"}
+    page = await (await send_file(page_client, FILE.encode(), typed | {"then": "look"})).text()
+    hidden = dict(re.findall(r'name="(periods\w*)" value="([^"]+)"', page))
+    tokyo = typed | hidden | {"timezone": "Asia/Tokyo"}
+    page = await (await page_client.post("/calendars/new", tokyo | {"then": "look"})).text()
+    assert re.search(r"<dt>\w+ 4 Jul \d{4}</dt><dd>all day</dd>", page)
+    await saved(page_client, await page_client.post("/calendars/new", tokyo))
+    assert starts() == {"07-03 15:00"}
+    lima = typed | {"timezone": "America/Lima"}
+    page = await (await page_client.post("/calendar/summer/edit", lima | {"then": "look"})).text()
+    assert re.search(r"<dt>\w+ 4 Jul \d{4}</dt><dd>all day</dd>", page)
+    await saved(page_client, await page_client.post("/calendar/summer/edit", lima))
+    assert starts() == {"07-04 05:00"}
