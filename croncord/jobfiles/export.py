@@ -33,9 +33,16 @@ def _without_defaults(value: Any, default: Any) -> Any:
     return value
 
 
+def _exported(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Add `created_at` to a one-time job, so that it can be restored just after its run."""
+    if "@at " in str(job["schedule"]).lower():  # one expression, or a list
+        return {"name": job["name"], "created_at": job["created_at"]} | job_fields(job)
+    return job_fields(job)
+
+
 def write_jobs(jobs: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
     """Serialize jobs as a TOML or JSON job file."""
-    fields = [job_fields(job) for job in jobs]
+    fields = [_exported(job) for job in jobs]
     if as_json:
         return msgspec.json.format(msgspec.json.encode({"jobs": fields}), indent=2).decode() + "\n"
     return toml_writer.document(fields)

@@ -56,6 +56,8 @@ class Definition:
     renamed_from: str
     file: str
     lines: Lines
+    created_at: str = ""
+    """Marks an exported job."""
 
     @property
     def location(self) -> Location:
@@ -68,11 +70,13 @@ class Definition:
         for name in ("paused", "autonomous"):  # omitting these is not the same as false
             if name in self.lines.keys:
                 fields[name] = getattr(self.spec, name)
-        return with_former_name(fields, self.renamed_from)
+        return with_history(fields, self.renamed_from, self.created_at)
 
 
-def with_former_name(fields: dict[str, Any], renamed_from: str) -> dict[str, Any]:
-    return fields | {"renamed_from": renamed_from} if renamed_from else fields
+def with_history(fields: dict[str, Any], renamed_from: str, created_at: str) -> dict[str, Any]:
+    """Add what a file says about a job's past. A plan reads it, and does not store it."""
+    history = {"renamed_from": renamed_from, "created_at": created_at}
+    return fields | {name: value for name, value in history.items() if value}
 
 
 class FileSummary(NamedTuple):
@@ -310,8 +314,9 @@ class _Reader:
                 self._reject(entry, error.field, error.message)
             return True
         if len(self._result.errors) == errors:
+            created_at = str(fields.get("created_at") or "")
             self._result.definitions.append(
-                Definition(spec, renamed_from, _encodable(entry.file), entry.lines)
+                Definition(spec, renamed_from, _encodable(entry.file), entry.lines, created_at)
             )
         return True
 

@@ -37,12 +37,18 @@ async def check_changes(
     delete: Iterable[str] = (),
     unchanged: Iterable[str] = (),
     override: str = "",
+    created_at: Mapping[str, str] | None = None,
 ) -> dict[str, Verdict]:
-    """Return the results by job name; empty, with a note, if the node cannot check."""
+    """Return the results by job name; empty, with a note, if the node cannot check.
+
+    `created_at` marks the exported jobs, by name.
+    """
     jobs = _with_fitting_scripts(save)
     for job in jobs:
         if not job["paused"]:
             del job["paused"]  # the default is no request to resume the job
+        if created_at and job["name"] in created_at:
+            job["created_at"] = created_at[job["name"]]
     body = ops.JobChanges(save=tuple(jobs), delete=tuple(delete), unchanged=tuple(unchanged))
     try:
         report = (

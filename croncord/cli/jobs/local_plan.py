@@ -25,6 +25,7 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         delete=[change.name for change in ordered if not change.spec],
         unchanged=[change.name for change in changes if change.kind == "unchanged"],
         override=request.override,
+        created_at={it.spec.name: it.created_at for it in files.definitions if it.created_at},
     )
     for index, change in enumerate(changes):
         if change.name in verdicts and ops.pause_warnings(verdicts[change.name].warnings):

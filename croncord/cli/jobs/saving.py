@@ -86,6 +86,7 @@ class Saving:
         self._turned_off = {
             it.job for it, job in self._saves if job.fields.get("autonomous") is False
         }
+        self._created_at = {it.job: job.created_at for it, job in self._saves if job.created_at}
         self.done: list[str] = []
         self.errors: list[plans.PlanError] = []
 
@@ -141,6 +142,8 @@ class Saving:
                 del body["paused"]
             if change.name in self._turned_off:
                 body["autonomous"] = False
+            if change.name in self._created_at:
+                body["created_at"] = self._created_at[change.name]
             update = ops.JobUpdate(job=change.name, body=body, override=self._override)
             await self._client.call(ops.PUT_JOB, update, if_match=change.version)
 

@@ -17,6 +17,7 @@ class Change(NamedTuple):
     """The version that the import was compared with; 0 for a new job."""
     renamed_from: str = ""
     is_unchanged: bool = False
+    created_at: str = ""
 
 
 class Refusal(NamedTuple):

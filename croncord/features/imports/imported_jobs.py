@@ -71,6 +71,8 @@ class ImportedJob:
     """The name by which other jobs of the import depend on it, even if it is rejected."""
     renamed_from: str = ""
     """The former name that a job file gives."""
+    created_at: str = ""
+    """Marks a job that was exported to a job file."""
     stale_name: str = ""
     """Instead of `spec`: the name of an existing job whose crontab line no longer exists."""
     where: str = ""

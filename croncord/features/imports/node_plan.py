@@ -9,6 +9,7 @@ from croncord.domain.jobs.validation import composed
 from croncord.domain.model import JobSpec
 from croncord.errors import TooLarge
 from croncord.features.imports.changes import Change, ChangeSet, nothing_imported
+from croncord.jobfiles.reader import with_history
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.service import Services
@@ -83,4 +84,4 @@ def _definition(change: Change) -> Json:
 
 
 def _fields(change: Change) -> Json:
-    return _definition(change) | {"renamed_from": change.renamed_from}
+    return with_history(_definition(change), change.renamed_from, change.created_at)

@@ -271,7 +271,9 @@ class ImportService:
     ) -> tuple[NodePlan, Planned]:
         """Plan the items' changes together, and record which ones the cluster refuses."""
         changes = (
-            Change(it.name, it.spec, it.version or 0, it.renamed_from, not it.is_change)
+            Change(
+                it.name, it.spec, it.version or 0, it.renamed_from, not it.is_change, it.created_at
+            )
             for it in items
         )
         plan = NodePlan(self._services, caller, ChangeSet(changes, rejected))
@@ -531,6 +533,8 @@ def _defined(job: Definition, existing: ExistingJobs, *, paused: bool) -> Import
     if not current and (former := existing.named(job.renamed_from)):
         current = {spec.name: former.popitem()[1]}
     [change] = plan([spec], current, prune=False)
-    item = ImportedJob(spec.name, spec=change.spec, renamed_from=job.renamed_from)
+    item = ImportedJob(
+        spec.name, spec=change.spec, renamed_from=job.renamed_from, created_at=job.created_at
+    )
     item.record_change(change)
     return item

@@ -34,6 +34,7 @@ class CommitJob(msgspec.Struct):
     spec: Any
     """The JSON object of a `JobSpec`. In the subprocess, usually the `JobSpec` itself."""
     renamed_from: str
+    created_at: str
     location: Location
     encoded_lines: bytes
     """Decoded only for a job that has an error."""
@@ -111,7 +112,7 @@ def content_digest(job_digests: Iterable[bytes], errors: Sequence[PlanError]) ->
 
 def _commit_job(it: Definition) -> CommitJob:
     lines = msgspec.msgpack.encode(it.lines)
-    return CommitJob(_spec(it), it.renamed_from, it.location, lines, _digest(it))
+    return CommitJob(_spec(it), it.renamed_from, it.created_at, it.location, lines, _digest(it))
 
 
 def _spec(it: Definition) -> Any:

@@ -17,7 +17,7 @@ from croncord.features.sources.commit_reader import (
 )
 from croncord.features.sources.known_files import KnownFiles
 from croncord.features.sources.replanning import CommitMemory
-from croncord.jobfiles.reader import FileError, FileSummary, file_error, located, with_former_name
+from croncord.jobfiles.reader import FileError, FileSummary, file_error, located, with_history
 from croncord.jobfiles.tree import no_jobs_error
 from croncord.operations.job_plans import DesiredJobs, Plan, PlanError
 from croncord.service.cache import Cache
@@ -89,7 +89,7 @@ class CommitPlanner:
         self, source: Source, files: CommitFiles, found: CommitJobs, options: SyncOptions
     ) -> SourcePlan:
         desired = DesiredJobs(
-            jobs=tuple(with_former_name(it.spec, it.renamed_from) for it in found.jobs),
+            jobs=tuple(with_history(it.spec, it.renamed_from, it.created_at) for it in found.jobs),
             locations=tuple(it.location for it in found.jobs),
         )
         # Git has no empty directories, so removing the last job file also removes the path.

@@ -38,6 +38,7 @@ from croncord.service.jobs import pauses
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
+from croncord.service.jobs.past_times import require_future_times
 from croncord.service.jobs.script_check import script_facts, variable_warnings
 from croncord.service.jobs.warnings import JobWarnings, schedule_summary
 from croncord.service.lookup import find_job, new_value_errors, normalize_names, seen_jobs
@@ -166,6 +167,8 @@ class JobCheck:
         async def save(name: str, fields: Json) -> None:
             old = draft.find(name)
             spec = await self._patterns.read_job(caller, fields, old.spec if old else None)
+            now = self._state_client.now()
+            require_future_times(self._state_client.state, spec, old, fields, now, is_file=True)
             spec = with_omitted(draft.state, spec, fields, old)
             decided = pauses.replaced(self._state_client.state, caller, spec, fields, old)
             await draft.save(decided.spec, old)
@@ -241,7 +244,7 @@ class JobCheck:
                 errors.append(FieldError("paused", error.message))
             errors += new_value_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
-            errors = errors or await self._saving_errors(caller, spec, old)
+            errors = errors or await self._saving_errors(caller, spec, old, fields)
         report = ops.Report(
             valid=not errors,
             errors=[ops.WrongField.of(error) for error in errors],
@@ -258,11 +261,13 @@ class JobCheck:
         return report if spec is None else await self._with_forecast(report, caller, spec, old)
 
     async def _saving_errors(
-        self, caller: Caller, spec: JobSpec, old: Job | None
+        self, caller: Caller, spec: JobSpec, old: Job | None, fields: Json
     ) -> list[FieldError]:
         """Return why saving would reject a well-formed definition."""
-        draft = JobDraft(self._state_client, self._patterns, caller)
+        client = self._state_client
+        draft = JobDraft(client, self._patterns, caller)
         try:
+            require_future_times(client.state, spec, old, fields, client.now())
             await draft.save(spec, draft.find(old.id) if old else None)
         except REJECTIONS as error:
             return field_errors(error, caller, spec.tags)

@@ -22,6 +22,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
 from croncord.service.auth.variable_permissions import require_scheduled_values
 from croncord.service.autonomous.definitions import as_saved, require_qualified
+from croncord.service.jobs.past_times import require_still_future
 from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
@@ -61,6 +62,7 @@ async def save_job(
     Creating a job with the ID of a deleted one restores that.
     Nodes, grants and secrets are read from `cluster`, because a draft has no copy of them all.
     """
+    began_at = cluster.now()
     _allowed(store.state, cluster, caller, spec, job_id)
     if errors := await patterns.value_errors(caller, preset_values(spec)):
         raise Invalid(errors)
@@ -72,6 +74,7 @@ async def save_job(
         deleted = store.state.deleted_jobs.get(job_id)
         earlier = deleted.job if deleted else old
         require_change(caller, earlier, spec)
+        require_still_future(spec, earlier, began_at, at)
         dependencies = DependencyRights(store.state, cluster.state, caller)
         dependencies.require_upstream_edits(spec, earlier)
         restores = deleted is not None and expect_version == 0

@@ -33,6 +33,7 @@ from croncord.service.jobs.listing import JobListing
 from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
+from croncord.service.jobs.past_times import require_future_times
 from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.jobs.search.names import names_with_prefix
 from croncord.service.jobs.views import job_view, spec_json, with_script
@@ -165,6 +166,7 @@ class JobService:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""
         caller.require_some_job("edit")
         spec = await self._patterns.read_job(caller, fields)
+        self._require_future_times(spec, None, fields)
         return await self._create(caller, spec)
 
     async def replace(
@@ -185,6 +187,7 @@ class JobService:
         old = find_job(state, caller, ref, "edit", missing_ok=True)
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
+            self._require_future_times(spec, old, fields)
             # If `old` is deleted first, edits that are based on it must not apply to the new job.
             if if_match == 0 and spec.name == old.name:
                 return await self._create(caller, spec), True
@@ -199,6 +202,7 @@ class JobService:
         if spec.name != ref:
             message = f"is {spec.name!r} in the request body but {ref!r} in the URL"
             raise Invalid([FieldError("name", message)])
+        self._require_future_times(spec, None, fields)
         return await self._create(caller, spec), True
 
     async def patch(
@@ -214,6 +218,7 @@ class JobService:
         job = find_job(state, caller, ref, "edit")
         fields = merge_job_patch(spec_json(job.spec), patch)
         spec = await self._patterns.read_job(caller, fields, job.spec)
+        self._require_future_times(spec, job, patch)
         if patch.get("autonomous"):  # an adopted job would ignore the request
             require_qualified(state, spec, job)
         decided = pauses.patched(caller, spec, patch, job)
@@ -310,6 +315,10 @@ class JobService:
             find_job(state, caller, job.id, "edit")
         caller.require_job("edit", job.spec.tags)
         return outcome
+
+    def _require_future_times(self, spec: JobSpec, old: Job | None, fields: Json) -> None:
+        client = self._state_client
+        require_future_times(client.state, spec, old, fields, client.now())
 
     async def _create(self, caller: Caller, spec: JobSpec) -> JobAnswer:
         job_id = secrets.token_hex(8)

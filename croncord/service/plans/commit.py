@@ -20,6 +20,7 @@ from croncord.operations.job_plans import CHANGE_BYTES_MAX, CHANGES_MAX
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all
 from croncord.service.jobs.dry_run import JobDraft
+from croncord.service.jobs.past_times import require_still_future
 from croncord.service.patterns import PatternChecker
 from croncord.service.plans.new_times import new_times
 from croncord.service.plans.staging import staged
@@ -44,6 +45,8 @@ class Save:
     """The stored version before all of the changes, not that in a draft; 0 creates the job."""
     keeps_paused: bool = False
     """Ignore `spec.paused` for an existing job. A pause does not change the version."""
+    checked_at: datetime | None = None
+    """When its `@at` times were checked. One that passes before the commit rejects the change."""
 
 
 @dataclass(frozen=True)
@@ -140,6 +143,11 @@ class _Attempt:
         async with staged(cluster, steps) as batch:
             at = cluster.now()
             jobs = self._draft.state.originals
+            async for change in paced(changes):
+                if isinstance(change, Save) and change.checked_at:
+                    require_still_future(
+                        change.spec, jobs.get(change.job_id), change.checked_at, at
+                    )
             timed = [
                 it
                 for it in steps

@@ -21,6 +21,7 @@ from croncord.service.auth.redaction import redact_job, with_hidden_upstream
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import as_saved, with_omitted
 from croncord.service.jobs import pauses
+from croncord.service.jobs.past_times import require_future_times
 from croncord.service.lookup import normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
 from croncord.state.delegations.qualifying import dependents
@@ -30,6 +31,7 @@ from croncord.state.state import ClusterState
 
 _ERRORS_MAX: Final = 50_000
 _NAME_MAX: Final = 128
+_NOT_STORED: Final = frozenset({"renamed_from", "created_at"})
 
 
 @dataclass(eq=False)
@@ -47,6 +49,8 @@ class Step:
     warnings: list[str] = field(default_factory=list)
     keeps_paused: bool = False
     """The job stays paused or active, even if that changes before the commit."""
+    checked_at: datetime | None = None
+    """When its `@at` times were checked."""
     new_id: str = field(default_factory=lambda: secrets.token_hex(8))
 
     @property
@@ -78,8 +82,11 @@ class Step:
 class Comparison:
     """The steps from the jobs that a caller sees to the desired jobs. Permissions are not checked."""
 
-    def __init__(self, state: ClusterState, patterns: PatternChecker, caller: Caller) -> None:
+    def __init__(
+        self, state: ClusterState, patterns: PatternChecker, caller: Caller, now: datetime
+    ) -> None:
         self.state = state
+        self._now = now
         self.caller = caller
         self.steps: list[Step] = []
         """One for each definition, in their order, and then the deletions."""
@@ -102,6 +109,7 @@ class Comparison:
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
             await self._parse(step, fields, is_validated=is_validated)
+            self._check_times(step, fields, is_file=True)
             if not self.caller.source_name:
                 self._decide_pause(step, fields, keep_paused=desired.keep_paused)
             if step.spec:
@@ -133,6 +141,7 @@ class Comparison:
         step = self._defined[job.name] = Step(job.name, "update", job)
         self.steps.append(step)
         await self._parse(step, fields)
+        self._check_times(step, fields, is_file=False)
         if step.spec:
             try:
                 step.spec, step.keeps_paused, _ = pauses.patched(
@@ -218,7 +227,7 @@ class Comparison:
 
     async def _parse(self, step: Step, fields: Json, *, is_validated: bool = False) -> None:
         old = step.old
-        fields = {name: value for name, value in fields.items() if name != "renamed_from"}
+        fields = {name: value for name, value in fields.items() if name not in _NOT_STORED}
         if is_validated and old:
             spec = msgspec.convert(fields, JobSpec)
             if replace(spec, paused=old.spec.paused) == old.spec:  # so its patterns are checked too
@@ -230,6 +239,17 @@ class Comparison:
             step.reject(error)
             return
         step.spec = normalize_names(spec, old)
+
+    def _check_times(self, step: Step, fields: Json, *, is_file: bool) -> None:
+        if step.spec is None:
+            return
+        step.checked_at = self._now
+        try:
+            require_future_times(
+                self.state, step.spec, step.old, fields, self._now, is_file=is_file
+            )
+        except Invalid as error:
+            step.reject(error)
 
     def _decide_pause(self, step: Step, fields: Json, *, keep_paused: bool) -> None:
         if step.spec is None or step.old is None:

@@ -147,7 +147,7 @@ class PlanService:
         client = self._state_client
         async with self._slots.hold(caller.name):
             state = await client.read()
-            comparison = Comparison(state, self._patterns, caller)
+            comparison = Comparison(state, self._patterns, caller, client.now())
             if client.leader() is None:
                 comparison.notes.append("The cluster has no leader, so this plan may be outdated.")
             await comparison.add(desired, is_validated=is_validated)
@@ -176,7 +176,9 @@ def _change(step: Step) -> Change:
     version = step.old.version if step.old else 0
     if step.spec is None:
         return Delete(step.job_id, version)
-    return Save(step.job_id, step.spec, version, keeps_paused=step.keeps_paused)
+    return Save(
+        step.job_id, step.spec, version, keeps_paused=step.keeps_paused, checked_at=step.checked_at
+    )
 
 
 def _check_path(source: Source, given: str) -> None:

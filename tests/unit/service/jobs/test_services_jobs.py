@@ -484,7 +484,7 @@ async def test_validation_warns_of_what_will_never_run(backend):
     past = await backend.services.jobs.checks.validate(
         VIEWER, JobFields(body={**GOOD, "schedule": "@at 2001-01-01T00:00:00Z"})
     )
-    assert past.warnings == ["The schedule has no future run times."]
+    assert [it.field for it in past.errors] == ["schedule"]
 
 
 def test_a_preview_needs_no_node(backend):
