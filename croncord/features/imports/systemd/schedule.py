@@ -1,25 +1,38 @@
 """Conversion of a timer unit to the scheduling fields of a job; see systemd.timer(5)."""
 
+from datetime import timedelta
+from itertools import pairwise
 from typing import Any, Final
 
 from croncord.domain.model import SECONDS_MAX
+from croncord.errors import ScheduleError
 from croncord.features.imports.crontab.jobs import MISSED_AFTER_SECONDS
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.units import BOOT_TRIGGERS, Unit
 from croncord.features.imports.systemd.values import boolean, seconds
+from croncord.schedule import compile_all, zone_info, zones_of
+from croncord.schedule.check import SEARCH_START
+from croncord.schedule.cron import END_YEAR
 
 COUNTS_FROM_IMPORT: Final = (
     "OnUnitActiveSec counts from the import, not from the service's last start"
 )
 _JITTER_SECONDS_MAX: Final = 86400
+_COMPARED: Final = timedelta(days=4 * 366)
+_TIMES_COMPARED: Final = 11_000
+"""Enough for a week of a timer that elapses every minute."""
 
 
 def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
     """Return the fields for a job on `node`, and add differences to `notes`. Raises Refused."""
     calendars = [f"@oncalendar {it}" for it in timer.take_all("OnCalendar", timer.expand)]
     schedule = list(dict.fromkeys(calendars))
-    if intervals := timer.take_all("OnUnitActiveSec", seconds):
-        schedule.append(f"@every {_duration(min(intervals))}")
+    intervals = timer.take_all("OnUnitActiveSec", seconds)
+    if intervals and calendars:
+        _require_no_effect(min(intervals), calendars)
+        notes.append("OnUnitActiveSec is left out, because each OnCalendar run restarts it in time")
+    elif intervals:
+        schedule = [f"@every {_duration(min(intervals))}"]
         notes.append(COUNTS_FROM_IMPORT)
     if pauses := timer.take_all("OnUnitInactiveSec", seconds):
         if schedule:
@@ -43,6 +56,25 @@ def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
         "overlap": "skip" if timer.take("DeferReactivation", boolean) or pauses else "queue_one",
         "target": {"nodes": [node] if node else [], "on_boot": on_boot},
     }
+
+
+def _require_no_effect(interval: int, calendars: list[str]) -> None:
+    """Raise Refused if the interval, which each run restarts, can end between two calendar runs."""
+    try:
+        schedule = compile_all(calendars, "UTC", anchor=SEARCH_START)
+    except ScheduleError:  # reported when the job is validated
+        return
+    zone = zone_info(zones_of(tuple(calendars), "UTC")[0])
+    ticks = schedule.between(SEARCH_START, SEARCH_START + _COMPARED, _TIMES_COMPARED)
+    # On the local clock, a daily run is 24 hours after the last, also when DST ends.
+    walls = [it.astimezone(zone).replace(tzinfo=None) for it in ticks]
+    gaps = [(later - earlier).total_seconds() for earlier, later in pairwise(walls)]
+    has_end = schedule.next(SEARCH_START.replace(year=END_YEAR - 10)) is None
+    if has_end or not gaps or max(gaps) > interval:
+        raise Refused(
+            f"OnUnitActiveSec={_duration(interval)} adds runs between those of OnCalendar, which "
+            "no schedule can express; leave one out, for example with --without OnUnitActiveSec"
+        )
 
 
 def _jitter(text: str) -> int:

@@ -72,6 +72,13 @@ def test_time_spans(text, expected):
     [
         ("OnCalendar=Mon 5:20", "schedule", ["@oncalendar daily", "@oncalendar Mon 5:20"]),
         ("OnBootSec=\nOnUnitActiveSec=90min", "schedule", ["@every 1h30m"]),
+        ("OnUnitActiveSec=24h", "schedule", ["@oncalendar daily"]),
+        (
+            "OnCalendar=\nOnCalendar=06:00 Europe/Berlin\nOnUnitActiveSec=1d",
+            "schedule",
+            ["@oncalendar 06:00 Europe/Berlin"],
+        ),
+        ("OnCalendar=\nOnCalendar=weekly\nOnUnitActiveSec=8d", "schedule", ["@oncalendar weekly"]),
         ("OnCalendar=\nOnUnitInactiveSec=600", "schedule", ["@after-end 10m"]),
         ("OnBootSec=0", "target", {"nodes": ["n1"], "on_boot": True}),
         ("RandomizedDelaySec=1\nRandomizedDelaySec=12h", "jitter_seconds", 43200),
@@ -161,3 +168,9 @@ def test_boot_trigger_needs_a_node():
 def test_ambiguous_listing_is_rejected(text, message):
     with pytest.raises(ConfigError, match=message):
         Listing(text)
+
+
+@pytest.mark.parametrize("calendar", ["Mon..Fri 03:00", "2027-*-* 03:00", "Mon..Fri *:*"])
+def test_an_interval_that_adds_runs_to_a_calendar_is_refused(calendar):
+    found = converted(timer=f"OnCalendar=\nOnCalendar={calendar}\nOnUnitActiveSec=24h")
+    assert "--without OnUnitActiveSec" in found.refusal
