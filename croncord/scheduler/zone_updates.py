@@ -79,6 +79,8 @@ def _next_due(state: ClusterState, job: Job, after: datetime) -> datetime | None
     adoption = ADOPTIONS.of(state).get(job.id)
     if after_end_delay(job.spec) or (adoption and adoption.is_stopped):
         return stored
+    if _has_new_zone(state, job):
+        return stored  # the first use of a zone starts a recalculation, which must not undo this
     timetable = Timetable(job, state.calendars)
     after = max(after, job.anchor, (adoption and adoption.handed_over_at) or after)
     if (last := job.decided_until) is not None:
@@ -87,6 +89,13 @@ def _next_due(state: ClusterState, job: Job, after: datetime) -> datetime | None
         return stored  # it is overdue, or would move into the past
     following = Timetable(replace(job, next_due=after + _MILLISECOND), state.calendars)
     return next(following.undecided(), None)
+
+
+def _has_new_zone(state: ClusterState, job: Job) -> bool:
+    """Whether the job's next time can still be the one from `Timetable.in_new_zone`."""
+    if job.decided_until is not None and job.decided_until > job.anchor:
+        return False
+    return any(it.spec.timezone != job.spec.timezone for it in state.versions.get(job.id, ()))
 
 
 def postponement(state: ClusterState, timetable: Timetable) -> JobDecisions | None:

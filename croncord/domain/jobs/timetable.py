@@ -16,6 +16,7 @@ from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import business_calendar, closed_by, first_allowed
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Job, JobSpec, MovedTimes, timing
+from croncord.domain.runs.business_date import business_date, day_start
 from croncord.errors import ScheduleError
 from croncord.schedule import BusinessCalendar, Origin, Schedule, compile_all, processed_origins
 from croncord.schedule.origins import overdue_times
@@ -99,7 +100,11 @@ class Timetable:
         before = type(self)(old, self._available)
         due = new.job.next_due
         stored = old.next_due
-        if old.spec.timezone != self.job.spec.timezone or after_end_delay(old.spec):
+        if after_end_delay(old.spec):
+            return new
+        if old.spec.timezone != self.job.spec.timezone:
+            with suppress(ScheduleError):  # the edit may repair an unusable time zone
+                return new.in_new_zone(before, after)
             return new
         # The remaining cases are stored times that were computed with unknown time zone rules.
         with suppress(ScheduleError):  # the edit may repair an unusable schedule
@@ -110,6 +115,48 @@ class Timetable:
                 if meant <= after and self.first_after(meant - _MILLISECOND) == meant:
                     return self._with(moved=new.job.moved, next_due=stored)
         return new
+
+    def in_new_zone(self, before: Self, after: datetime) -> Self:
+        """Return the timetable in which a job with one run a day neither repeats nor loses one."""
+        old = before.job
+        spec = self.job.spec
+        is_interval = any("@every" in it.lower() for it in spec.schedule)
+        if is_interval or timing(replace(old.spec, timezone=spec.timezone)) != timing(spec):
+            return self
+        due = self.job.next_due
+        due_date = business_date(spec, due) if due else date.max
+        pending_date = business_date(old.spec, old.next_due) if old.next_due else date.max
+        done_date = business_date(old.spec, old.decided_until) if old.decided_until else date.min
+        # Today's 09:00 has run in Berlin, and is still to come in New York.
+        if due and due_date < pending_date and due_date <= done_date and self._runs_once(due_date):
+            return self.starting_after(due, self.job.moved)
+        # Today's 09:00 has passed in Berlin, so that run keeps its time in New York.
+        if old.next_due and pending_date < due_date and before._runs_once(pending_date):
+            passed = self.last_until(after)
+            is_lost = passed is not None and passed >= old.created_at
+            if is_lost and after < old.next_due and (due is None or old.next_due < due):
+                return self._with(moved=self.job.moved, next_due=old.next_due)
+        return self
+
+    def _runs_once(self, day: date) -> bool:
+        spec = self.job.spec
+        start = day_start(spec, day) - _MILLISECOND
+        end = day_start(spec, day + timedelta(days=1)) - _MILLISECOND
+        return len(self.schedule.between(start, end, 2)) == 1
+
+    def is_left_out(self, tick: datetime) -> bool:
+        """Whether the job's next time was set past this one, as after a change of time zone."""
+        job = self.job
+        processed = max(job.anchor, job.decided_until or job.anchor)
+        return job.next_due is not None and processed < tick < job.next_due
+
+    def upcoming(self, now: datetime) -> Iterator[datetime]:
+        """Like `after`, but begin with `next_due`, which a change of time zone can set apart."""
+        job = self.job
+        is_ahead = job.decided_until is not None and job.decided_until > now
+        if job.next_due is None or job.next_due <= now or is_ahead or after_end_delay(job.spec):
+            return self.after(now)
+        return self.from_next_due()
 
     def ran_early(self, tick: datetime) -> bool:
         """Whether the last processed time, from unknown time zone rules, stands for this later one."""

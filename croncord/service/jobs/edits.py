@@ -43,7 +43,7 @@ def tick_changes(
 
 
 def _ticks(timetable: Timetable, now: datetime) -> list[datetime]:
-    ticks = takewhile(lambda tick: tick <= now + _DAY, timetable.after(now))
+    ticks = takewhile(lambda tick: tick <= now + _DAY, timetable.upcoming(now))
     return list(islice(ticks, _TICKS_MAX))
 
 

@@ -172,7 +172,7 @@ class JobWarnings:
             due = due and timetable.first_allowed(due)
             return [due] if due and timetable.allows(due) else []
         times = []
-        async for tick in paced(islice(timetable.after(self._now), _TICKS_SCANNED_MAX)):
+        async for tick in paced(islice(timetable.upcoming(self._now), _TICKS_SCANNED_MAX)):
             if timetable.allows(tick):
                 times.append(tick)
             if len(times) == count:

@@ -53,7 +53,7 @@ class RunForecast:
         runs: set[datetime] = set()
         if timetable is None or timetable.job.spec.paused:
             return runs, until
-        async for count, time in paced(enumerate(timetable.after(self._now), 1)):
+        async for count, time in paced(enumerate(timetable.upcoming(self._now), 1)):
             if time > until:
                 break
             if timetable.allows(time):

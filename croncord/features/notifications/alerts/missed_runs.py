@@ -86,7 +86,7 @@ def _find_expected(
     for count, tick in enumerate(timetable.after(max(after, excused))):
         if timetable.ran_early(tick) and job.decided_until and job.decided_until <= since:
             continue
-        if timetable.allows(tick):
+        if timetable.allows(tick) and not timetable.is_left_out(tick):
             if tick <= expiry and excused == since:
                 return _Expected(expiry)
             return _Expected(max(expiry, later(tick, _grace(timetable, since, limit))))
