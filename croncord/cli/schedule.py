@@ -122,7 +122,7 @@ def _print(args: argparse.Namespace, answer: Preview) -> None:
 
 def _print_preview(answer: Preview, expr: str, tz: str) -> None:
     echo(f"{answer['description']}.")
-    echo(f"{expr.strip()}   time zone {tz}")
+    echo(expr.strip())
     echo()
     columns: list[Column[Any]] = [
         Column(f"in {tz}", lambda row: row["local"]),

@@ -5,6 +5,7 @@ covers the whole week is "every day", and cron's rule for the two day fields dec
 are joined by "and also" or "only if".
 """
 
+import re
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime
 from itertools import pairwise
@@ -23,16 +24,20 @@ from croncord.text.schedule_syntax import is_extended
 _LISTED = 5
 """Longer, evenly spaced lists are shortened to their first two items and the last."""
 _WORKING = [1, 2, 3, 4, 5]
+_IN_ANY_ZONE = re.compile(r"Every (\d+ )?(second|minute)s?")
 
 
-def explain(expr: str, hash_key: str = "") -> str:
+def explain(expr: str, hash_key: str = "", *, timezone: str = "") -> str:
     """Describe `expr` in one English sentence, without a final period.
 
-    `hash_key` resolves `H` as in `compile_schedule`. Raises ScheduleError for an invalid `expr`.
+    `hash_key` resolves `H` as in `compile_schedule`. The sentence ends with the time zone if the
+    times depend on it: the expression's own, or else `timezone`. Raises ScheduleError for an
+    invalid `expr`.
     """
     text = normalise(expr, hash_key)
     if is_extended(text):
-        return _extended(parse_extended(text))
+        parsed = parse_extended(text)
+        return _in_zone(_extended(parsed), parsed.base.zone or timezone)
     word, _, rest = text.partition(" ")
     if word == "@after-end":
         return f"{' '.join(_duration(int(rest[:-1])))} after the previous scheduled run ends"
@@ -40,21 +45,28 @@ def explain(expr: str, hash_key: str = "") -> str:
         return f"{every(int(rest[:-1]))}, counted from when the schedule was set"
     if word == "@at":
         moment = datetime.fromisoformat(rest)
-        zone = "UTC" if moment.tzinfo else "local time"
-        return f"Once, on {moment:%a} {moment.day} {moment:%b %Y} at {moment:%H:%M:%S} {zone}"
+        once = f"Once, on {moment:%a} {moment.day} {moment:%b %Y} at {moment:%H:%M:%S}"
+        return _in_zone(once, "UTC" if moment.tzinfo else timezone)
     if word == "@manual":
         return "Only when started manually or by another job"
-    return _cron(cron_table(text))
+    return _in_zone(_cron(cron_table(text)), timezone)
 
 
-def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = False) -> str:
+def explain_all(
+    schedule: Iterable[str], hash_key: str = "", *, timezone: str, on_boot: bool = False
+) -> str:
     """Describe all expressions of a job, and its on-boot trigger, in one sentence."""
-    descriptions = [
-        explain(expr, hash_key) for expr in schedule if not (on_boot and expr == "@manual")
-    ]
+    expressions = (it for it in schedule if not (on_boot and it == "@manual"))
+    descriptions = [explain(it, hash_key, timezone=timezone) for it in expressions]
     descriptions += ["When its host boots"] if on_boot else []
     first, *more = descriptions
     return "; ".join([first, *(text[:1].lower() + text[1:] for text in more)])
+
+
+def _in_zone(description: str, timezone: str) -> str:
+    if not timezone or _IN_ANY_ZONE.fullmatch(description):
+        return description
+    return f"{description} ({timezone})"
 
 
 def every(seconds: int) -> str:
@@ -87,7 +99,7 @@ def _extended(parsed: Extended) -> str:
     if parsed.shift:
         days = plural(abs(parsed.shift), "business day")
         text += f", shifted {days} {'later' if parsed.shift > 0 else 'earlier'}"
-    return f"{text} ({parsed.base.zone} time)" if parsed.base.zone else text
+    return text
 
 
 def _base(base: Base) -> str:

@@ -33,7 +33,7 @@ async def add(tab, search):
 async def test_the_preview_follows_the_typing_and_warns_of_clock_changes(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Schedule", "30 2 * * *")
-    await desk_tab.see("At 02:30 every day.")
+    await desk_tab.see("At 02:30 every day (UTC).")
     await desk_tab.fill("Time zone", "Europe/Berlin")
     await desk_tab.see("02:30 does not exist in Europe/Berlin")
     await desk_tab.click("Examples")

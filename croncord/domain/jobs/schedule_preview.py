@@ -62,7 +62,7 @@ def preview(
         times=[iso_utc(at) for at in due],
         local=[at.isoformat(timespec="seconds") for at in local],
         zone_letters=[at.tzname() or "" for at in local],
-        description=explain(expr, hash_key),
+        description=explain(expr, hash_key, timezone=tz),
         notes=reading_notes(expr, hash_key)
         + clock_change_notes(expr, tz, after, dst, hash_key=hash_key, business=business),
     )

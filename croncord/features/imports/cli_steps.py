@@ -62,10 +62,8 @@ def print_parsed_jobs(items: Sequence[ImportedJob], differs: str) -> None:
             echo(paint(f"  not imported: {fmt.printable(item.refusal)}", "red"))
             continue
         for expression in item.spec.schedule:
-            when = explain(expression)
-            has_zone = expression[0] != "@" or expression.startswith("@oncalendar")
-            zone = f", {item.spec.timezone}" if has_zone else ""
-            echo(f"  job {item.spec.name}: {expression}{zone} ({when})")
+            when = explain(expression, timezone=item.spec.timezone)
+            echo(f"  job {item.spec.name}: {expression}: {when}")
         after = ", ".join(f"{entry.job} ({entry.on})" for entry in item.spec.after)
         if after:
             echo(f"  depends on {fmt.printable(after)}")

@@ -297,7 +297,9 @@ class ImportService:
                 for it in item.differences
             ],
             kept=list(item.kept),
-            when=explain_all(spec.schedule, on_boot=spec.target.on_boot) if spec else "",
+            when=explain_all(spec.schedule, timezone=spec.timezone, on_boot=spec.target.on_boot)
+            if spec
+            else "",
             timezone=spec.timezone if spec else "",
             next=[iso_utc(at) for at in item.new],
             old_next=None if item.old is None else [iso_utc(at) for at in item.old],

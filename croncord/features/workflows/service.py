@@ -99,10 +99,9 @@ async def _steps(jobs: Sequence[Job]) -> list[ops.WorkflowStep]:
 
 def _schedule(job: Job) -> str:
     spec = job.spec
-    words = explain_all(spec.schedule, job.id, on_boot=spec.target.on_boot)
-    if spec.schedule == ("@manual",):
-        return words if spec.target.on_boot else ""
-    return f"{words}, {spec.timezone}"
+    if spec.schedule == ("@manual",) and not spec.target.on_boot:
+        return ""
+    return explain_all(spec.schedule, job.id, timezone=spec.timezone, on_boot=spec.target.on_boot)
 
 
 def _tags(jobs: Sequence[Job]) -> set[str]:

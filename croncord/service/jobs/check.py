@@ -310,7 +310,9 @@ class JobCheck:
                 report,
                 ticks=ticks,
                 next=times,
-                description="; ".join(explain(expr, key) for expr in spec.schedule),
+                description="; ".join(
+                    explain(expr, key, timezone=spec.timezone) for expr in spec.schedule
+                ),
                 notes=summary.notes if summary else [],
             )
         if "target" not in invalid_fields and not spec.heartbeat:

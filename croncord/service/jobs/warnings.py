@@ -368,7 +368,7 @@ async def schedule_summary(
     if spec.schedule == _MANUAL:
         return None
     timetable = Timetable.if_saved(spec, old, state.calendars, now).with_external_runs()
-    description = explain_all(spec.schedule, timetable.job.id)
+    description = explain_all(spec.schedule, timetable.job.id, timezone=spec.timezone)
     return ScheduleSummary(description=description, notes=await schedule_notes(timetable, now))
 
 

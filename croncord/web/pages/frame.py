@@ -442,7 +442,7 @@ def schedule_words(
     A kept template must say whether the job has an upstream job that is hidden from the reader.
     """
     if isinstance(job, NextJob):
-        return _words(tuple(job.schedule), job.id, on_boot=False)
+        return _words(tuple(job.schedule), job.id, timezone=job.timezone, on_boot=False)
     schedule = tuple(job.schedules)
     on_boot = job.target.on_boot
     if schedule == ("@manual",) and job.heartbeat:
@@ -454,7 +454,7 @@ def schedule_words(
         if is_hidden is None:
             is_hidden = context["has_hidden_upstream"](job.id)
         return "After a job that you cannot access" if is_hidden else "No schedule (runs on demand)"
-    return _words(schedule, job.id, on_boot=on_boot)
+    return _words(schedule, job.id, timezone=job.timezone, on_boot=on_boot)
 
 
 def _upstream_words(job: JobAnswer) -> str:

@@ -24,8 +24,8 @@ def test_a_user_sees_words_then_local_and_utc_times_then_notes(capsys):
     )
     assert status == 0
     assert capsys.readouterr().out.splitlines() == [
-        "At 02:30 every day.",
-        "30 2 * * *   time zone Europe/Berlin",
+        "At 02:30 every day (Europe/Berlin).",
+        "30 2 * * *",
         "",
         "in Europe/Berlin         zone  offset  UTC",
         "Sun 2027-03-28 03:00:00  CEST  +02:00  2027-03-28 01:00:00",
@@ -45,7 +45,7 @@ def test_a_program_gets_the_answer_of_the_api(capsys):
         "times": ["2027-01-02T00:00:00.000Z"],
         "local": ["2027-01-02T00:00:00+00:00"],
         "zone_letters": ["UTC"],
-        "description": "At 00:00 every day",
+        "description": "At 00:00 every day (UTC)",
         "notes": [],
     }
 

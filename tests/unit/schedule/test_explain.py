@@ -55,7 +55,29 @@ def test_what_is_no_schedule_is_not_explained(expr):
 
 
 def test_a_job_that_runs_when_its_machine_starts_is_not_called_manual():
-    assert explain_all(["@manual"], on_boot=True) == "When its host boots"
-    words = "At 02:30 every day; when its host boots"
-    assert explain_all(["30 2 * * *"], on_boot=True) == words
-    assert explain_all(["@daily", "@hourly"]) == "At 00:00 every day; every hour at :00"
+    assert explain_all(["@manual"], timezone="UTC", on_boot=True) == "When its host boots"
+    words = "At 02:30 every day (UTC); when its host boots"
+    assert explain_all(["30 2 * * *"], timezone="UTC", on_boot=True) == words
+    assert (
+        explain_all(["@daily", "*/5 * * * *"], timezone="UTC")
+        == "At 00:00 every day (UTC); every 5 minutes"
+    )
+
+
+@pytest.mark.parametrize(
+    ("expr", "ending"),
+    [
+        ("30 2 * * *", "every day (Asia/Kolkata)"),
+        ("@hourly", "at :00 (Asia/Kolkata)"),
+        ("*/5 * * * MON", "on Mondays (Asia/Kolkata)"),
+        ("0 9 B * *", "business days (Asia/Kolkata)"),
+        ("@at 2027-01-01 02:30", "02:30:00 (Asia/Kolkata)"),
+        ("@at 2027-01-01 02:30Z", "02:30:00 (UTC)"),
+        ("@oncalendar 05:00 Asia/Tokyo", "every day (Asia/Tokyo)"),
+        ("*/5 * * * *", "Every 5 minutes"),
+        ("@every 1d", "was set"),
+        ("@manual", "another job"),
+    ],
+)
+def test_the_description_names_the_zone_that_its_times_depend_on(expr, ending):
+    assert explain(expr, timezone="Asia/Kolkata").endswith(ending)

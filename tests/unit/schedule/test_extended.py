@@ -62,7 +62,7 @@ EXAMPLES = [
     (
         "OnCalendar=mon..fri 05:00 asia/tokyo",
         "05-02 20, 05-03 20",
-        "At 05:00 on weekdays (Asia/Tokyo time)",
+        "At 05:00 on weekdays (Asia/Tokyo)",
     ),
     (
         "@oncalendar 2027-*~1..4/2",
@@ -77,7 +77,7 @@ EXAMPLES = [
     (
         "DTSTART;TZID=Europe/Berlin:20270505T070000\r\nrrule:freq=monthly; byday=1we\n",
         "05-05 05, 06-02 05",
-        "At 07:00 on the 1st Wednesday of the month, from 5 May 2027 (Europe/Berlin time)",
+        "At 07:00 on the 1st Wednesday of the month, from 5 May 2027 (Europe/Berlin)",
     ),
     (
         f"{RULE}MONTHLY;BYDAY=MO,1FR",

@@ -93,5 +93,5 @@ async def _inputs(row: _Row) -> Inputs:
         "open_failures": status.open_failures(job),
         "age": status.age,
         "until": status.until,
-        "zone_note": status.zone_note,
+        "split_zone": status.split_zone,
     }

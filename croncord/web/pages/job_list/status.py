@@ -10,7 +10,7 @@ from croncord.operations.jobs import JobAnswer
 from croncord.service.jobs.attention import OVERRIDING_STATES
 from croncord.web.format import count, day_in_sentence, extent, job_state
 
-_ANY_ZONE: Final = re.compile(r"Every (\d+ )?(second|minute)s?")
+_WITH_ZONE: Final = re.compile(r"(.+) \((?:\S+/)?([^\s/]+)\)")
 
 
 class Status(NamedTuple):
@@ -90,8 +90,7 @@ def open_failures(job: JobAnswer) -> str:
     return f"{count(job.open_failures, 'earlier failure' if is_earlier else 'failure')} open"
 
 
-def zone_note(job: JobAnswer, words: str, zone: str) -> str:
-    """Return the city of the job's time zone, if the reader needs it to understand the schedule."""
-    if job.schedule == "@manual" or job.timezone == zone or _ANY_ZONE.fullmatch(words):
-        return ""
-    return job.timezone.rpartition("/")[2].replace("_", " ")
+def split_zone(description: str) -> tuple[str, str]:
+    """Return a schedule's times and the city of its zone, which stays visible in a narrow column."""
+    found = _WITH_ZONE.fullmatch(description)
+    return (found[1], found[2].replace("_", " ")) if found else (description, "")

@@ -136,7 +136,7 @@ def test_if_the_change_is_not_atomic_a_conflict_stops_only_its_job(
 def test_the_plan_can_be_json(croncord, jobs_file):
     _, out, _ = croncord("job", "apply", "-f", str(jobs_file), "--dry-run", "--json")
     first, _ = json.loads(out)
-    assert first.pop("schedule_summary") == {"description": "At 03:00 every day", "notes": []}
+    assert first.pop("schedule_summary") == {"description": "At 03:00 every day (UTC)", "notes": []}
     assert first == {
         "job": "a", "change": "create", "differences": [], "done": False, "error": None,
         "warnings": [],

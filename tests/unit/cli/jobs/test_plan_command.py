@@ -50,7 +50,8 @@ def test_shows_fields_scripts_runs_and_deletions_without_applying(plan, node):
     ):
         assert text in out
     assert (
-        err == "Skipped (subdirectories need --recursive): team\nschedule: a: At 03:00 every day\n"
+        err
+        == "Skipped (subdirectories need --recursive): team\nschedule: a: At 03:00 every day (UTC)\n"
     )
     assert plan("--recursive")[1].endswith("2 to create, 0 unchanged.\n")
 

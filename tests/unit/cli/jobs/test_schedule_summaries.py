@@ -26,7 +26,7 @@ def job_file(tmp_path, **schedules):
 def test_create_and_show_describe_the_schedule_on_standard_error(croncord, node):
     _, out, err = create(croncord, "a", "--schedule", "*/90 * * * *")
     assert (out.startswith("Created a. Next run: "), out.count("\n")) == (True, 1)
-    assert err.splitlines() == ["schedule: Every hour at :00", f"note: {UNEVEN}"]
+    assert err.splitlines() == ["schedule: Every hour at :00 (UTC)", f"note: {UNEVEN}"]
     assert croncord("job", "show", "a")[2] == err
     assert create(croncord, "manual")[2] == ""
 
@@ -35,14 +35,17 @@ def test_an_edit_describes_only_a_changed_schedule(croncord, node):
     create(croncord, "a", "--schedule", "0 3 * * *")
     assert croncord("job", "edit", "a", "--timeout", "1h")[2] == ""
     assert "Quartz" in croncord("job", "edit", "a", "--schedule", "0 15 10 ? * 6L")[2]
-    assert croncord("job", "restore", "a", "1")[2] == "schedule: At 03:00 every day\n"
+    assert croncord("job", "restore", "a", "1")[2] == "schedule: At 03:00 every day (UTC)\n"
 
 
 def test_a_bulk_edit_prints_each_line_once(croncord, node):
     for name in "ab":
         create(croncord, name)
     err = croncord("job", "edit", "a", "b", "--schedule", "*/90 * * * *", "--yes")[2]
-    assert err.splitlines()[:-1] == ["schedule: a, b: Every hour at :00", f"note: a, b: {UNEVEN}"]
+    assert err.splitlines()[:-1] == [
+        "schedule: a, b: Every hour at :00 (UTC)",
+        f"note: a, b: {UNEVEN}",
+    ]
 
 
 @pytest.mark.parametrize(("end", "has_note"), [("18:00", True), ("18:01", False)])
@@ -56,14 +59,14 @@ def test_a_plan_describes_only_new_and_changed_schedules(croncord, node, tmp_pat
     croncord("job", "apply", "-f", job_file(tmp_path, same="*/90 * * * *", moved="0 1 * * *"))
     path = job_file(tmp_path, same="*/90 * * * *", moved="0 3 * * *", new="*/90 * * * *")
     assert croncord("job", verb, "-f", path)[2].splitlines() == [
-        "schedule: moved: At 03:00 every day",
-        "schedule: new: Every hour at :00",
+        "schedule: moved: At 03:00 every day (UTC)",
+        "schedule: new: Every hour at :00 (UTC)",
         f"note: new: {UNEVEN}",
     ]
 
 
 def test_json_and_markdown_have_the_summary(croncord, node, tmp_path):
-    summary = {"description": "Every hour at :00", "notes": [UNEVEN]}
+    summary = {"description": "Every hour at :00 (UTC)", "notes": [UNEVEN]}
     path = job_file(tmp_path, new="*/90 * * * *")
     assert f"new: {UNEVEN}" in croncord("job", "plan", "-f", path, "--markdown")[1]
     (planned,) = json.loads(croncord("job", "plan", "-f", path, "--json")[1])["items"]

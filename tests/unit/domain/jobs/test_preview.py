@@ -25,7 +25,7 @@ def test_the_preview_shows_the_same_instants_in_utc_and_on_the_local_clock():
             "2027-03-29T02:30:00+02:00",
         ],
         "zone_letters": ["CET", "CEST", "CEST"],
-        "description": "At 02:30 every day",
+        "description": "At 02:30 every day (Europe/Berlin)",
         "notes": [
             "Sun 28 Mar 2027: 02:30 does not exist in Europe/Berlin: that run starts at 03:00.",
             (
@@ -55,7 +55,7 @@ def test_a_known_job_is_previewed_with_its_own_key_and_anchor():
     assert every["times"] == ["2027-03-26T12:00:50.000Z"]
     drawn = preview("H 3 * * *", "UTC", AFTER, 1, hash_key="nightly-backup")
     assert drawn["times"] == ["2027-03-27T03:15:00.000Z"]
-    assert drawn["description"] == "At 03:15 every day"
+    assert drawn["description"] == "At 03:15 every day (UTC)"
 
 
 @pytest.mark.parametrize(

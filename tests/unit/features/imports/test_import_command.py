@@ -29,7 +29,7 @@ def dry_run(capfd):
 def test_a_dry_run_shows_old_and_new_runs_and_why_something_is_refused(dry_run):
     status, out, _ = dry_run("cronicle", CRONICLE)
     assert status == 1
-    assert "  job Nightly backup: 30 2 * * *, Europe/Berlin (At 02:30 every day)" in out
+    assert "  job Nightly backup: 30 2 * * *: At 02:30 every day (Europe/Berlin)" in out
     assert "(same as in the old scheduler)" in out
     assert (
         "First weekday\n  not imported: the event requires both the day of the month and the weekday"

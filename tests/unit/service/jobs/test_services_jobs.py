@@ -429,7 +429,7 @@ async def test_validation_reports_what_will_happen_without_doing_it(backend):
     assert told.valid
     assert told.errors == told.warnings == []
     assert len(told.next) == 10
-    assert told.description == "At 02:30 every day"
+    assert told.description == "At 02:30 every day (Europe/Berlin)"
     assert any("does not exist in Europe/Berlin" in note for note in told.notes)
     assert told.matching_nodes == ["n2"]
     assert told.script.interpreter == "/bin/bash"

@@ -18,7 +18,7 @@ async def test_creating_a_job_returns_its_url_and_version(api):
     assert answer.headers["Location"] == f"{JOBS}/night%20job"
     made = await answer.json()
     assert answer.headers["ETag"] == f'"1-{made["id"]}"'
-    assert made.pop("schedule_summary") == {"description": "At 02:30 every day", "notes": []}
+    assert made.pop("schedule_summary") == {"description": "At 02:30 every day (UTC)", "notes": []}
     assert await api.get(answer.headers["Location"], role="viewer") == made
     assert await api.get(f"{JOBS}/{made['id']}") == made
 
@@ -285,7 +285,7 @@ async def test_a_schedule_is_previewed(api):
         },
     )
     assert told["times"] == ["2027-03-28T01:00:00.000Z", "2027-03-29T00:30:00.000Z"]
-    assert told["description"] == "At 02:30 every day"
+    assert told["description"] == "At 02:30 every day (Europe/Berlin)"
     for params, field in (
         ({"expr": "99 * * * *"}, "schedule"),
         ({}, "expr"),

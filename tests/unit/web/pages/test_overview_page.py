@@ -70,14 +70,14 @@ async def test_jobs_that_start_all_the_time_share_a_line(page_client):
     assert coming.index("check-0") < coming.index("distant")
 
 
-async def test_upcoming_runs_name_each_time_zone_but_the_viewers(page_client):
+async def test_upcoming_runs_name_each_time_zone(page_client):
     await page_client.backend.job("utc", schedule="30 2 * * *")
     await page_client.backend.job("local", schedule="30 2 * * *", timezone="Europe/Berlin")
     await page_client.sign_in()
     answer = await page_client.get("/", cookies={"croncord_zone": "Europe%2FBerlin"})
     coming = card(await answer.text(), "Next")
-    assert "utc At 02:30 every day, UTC" in coming
-    assert "Berlin" not in coming
+    assert "utc At 02:30 every day (UTC)" in coming
+    assert "every day (Europe/Berlin)" in coming
 
 
 async def test_the_first_steps_are_checked_off_automatically_and_lead_to_a_first_run(page_client):

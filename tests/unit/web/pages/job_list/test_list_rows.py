@@ -69,7 +69,7 @@ async def test_pause_and_mute_show_their_ends_and_notes(page_client, backend):
 @pytest.mark.parametrize(
     ("own", "fields", "expected"),
     [
-        ("UTC", {}, "At 02:30 every day 30 2 * * *"),
+        ("UTC", {}, "At 02:30 every day (UTC) 30 2 * * *"),
         ("Europe/Berlin", {}, "At 02:30 every day (UTC) 30 2 * * *"),
         ("UTC", {"timezone": "America/New_York"}, "At 02:30 every day (New York) 30 2 * * *"),
         ("Europe/Berlin", {"schedule": "*/5 * * * *"}, "Every 5 minutes */5 * * * *"),

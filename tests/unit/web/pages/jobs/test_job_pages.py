@@ -28,7 +28,9 @@ async def test_no_single_click_in_a_list_starts_a_job(page_client, path):
 async def test_saving_a_schedule_describes_it_with_its_notes(page_client):
     await page_client.sign_in("operator")
     await page_client.post("/jobs/new", name="a", schedule="0 15 10 ? * 6L", script="echo")
-    said = "Schedule: At 10:15 on the last Saturday of the month. Weekday 6 is Saturday. Quartz"
+    said = (
+        "Schedule: At 10:15 on the last Saturday of the month (UTC). Weekday 6 is Saturday. Quartz"
+    )
     assert said in await page_client.text("/jobs/a")
 
 
@@ -189,13 +191,13 @@ async def test_an_id_redirects_to_the_url_with_the_name(page_client):
 async def test_the_preview_shows_times_words_and_errors(page_client):
     await page_client.sign_in()
     page = await page_client.text("/jobs/preview?schedule=30+2+*+*+*&timezone=Europe/Berlin")
-    assert "At 02:30 every day." in page
+    assert "At 02:30 every day (Europe/Berlin)." in page
     assert page.count("<time") == 3
     assert "CET" in page
     page = await page_client.text("/jobs/preview?schedule=0+25+*+*+*&timezone=UTC")
     assert "hour: 25 is not between 0 and 23" in page
     page = await page_client.text("/jobs/preview?schedule=@daily%0A0+99+*+*+*&timezone=UTC")
-    assert "At 00:00 every day." in page
+    assert "At 00:00 every day (UTC)." in page
     assert 'data-problem="schedule"' in page
     assert "Enter a valid schedule" in await page_client.text("/jobs/preview")
 
