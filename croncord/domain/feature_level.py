@@ -42,6 +42,8 @@ class Rule(Enum):
     RESULT_FAULTS = 8, "A lost artifact or an unfinished search fails a run with its own reason"
     # A worker's log cannot be read if all of its replicas were down or full.
     ADDED_REPLICAS = 8, "A member that stores a log for its replicas joins them"
+    # It counts as a success: it closes failures and sends a recovery, unless its job is adopted.
+    IDLE_RUNS = 8, "A run with nothing to do repairs nothing"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

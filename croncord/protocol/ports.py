@@ -259,6 +259,8 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
     """False excludes skipped runs."""
     paused: bool = True
     """False excludes runs skipped because the job was paused, unless `reason` is set."""
+    idle: bool = True
+    """False excludes finished runs with the reason `nothing_to_do`."""
 
 
 class RunTotals(Protocol):

@@ -26,7 +26,7 @@ from croncord.client.waiting import (
     with_wait_begun,
 )
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.status import FAILURE_STATES
+from croncord.domain.runs.status import FAILURE_STATES, status
 from croncord.errors import CronCordError
 from croncord.operations import Json
 from croncord.operations import jobs as ops
@@ -90,7 +90,9 @@ async def show_why(client: Transport, args: argparse.Namespace) -> None:
 
 def _error(explanation: ops.WhyAnswer) -> str:
     """Return the first error that no rerun has repaired, unless the summary states it."""
-    repaired = {(it.target, it.item) for it in explanation.runs if it.state == RunState.SUCCEEDED}
+    repaired = {
+        (it.target, it.item) for it in explanation.runs if status(it).dependents == "success"
+    }
     for run in explanation.runs:
         is_failing = run.state in FAILURE_STATES and (run.target, run.item) not in repaired
         if is_failing and run.error and run.error not in explanation.summary:

@@ -8,11 +8,12 @@ means. The manual states these rules.
 import datetime as dt
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain import feature_level
 from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
 from croncord.domain.model import AHEAD, Job, JobSpec, Value
 from croncord.domain.runs.gates import may_be_for_the_past
@@ -105,6 +106,8 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     """Whether the work has failed again since a user last acknowledged it."""
     silence: Silence | None = None
     """Only a report closes such an entry. It hides no real failure of the same work."""
+    listed_at: Annotated[dt.datetime | None, feature_level.since(8)] = None
+    """When the newest group was created that had the item on its list, but nothing to do for it."""
 
     @property
     def is_waived(self) -> bool:

@@ -105,11 +105,11 @@ class JobResult(Value, frozen=True, kw_only=True):
     latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """The runs of the newest due time: the newest one for each workflow run and `Run.slot`."""
     conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
-    """By scope, the newest run that succeeded or is in `FAILURE_STATES`."""
+    """By scope, the newest run that did its work or is in `FAILURE_STATES`."""
     dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """By scope, the last run that was skipped or replaced unintentionally, after the conclusive one."""
     succeeded_at: datetime | None = None
-    """When the job last finished successfully on all of its nodes."""
+    """When the job last did its work, and finished successfully on all of its nodes."""
 
     @property
     def entries(self) -> dict[str, RunEntry]:

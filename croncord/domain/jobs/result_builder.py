@@ -5,10 +5,11 @@ A result has entries for each node. The indexes here keep the cost of a run inde
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import EligibilityTables
 from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, was_never_due
 from croncord.domain.model import Job
@@ -19,6 +20,13 @@ from croncord.domain.runs.status import status
 _Key = TypeVar("_Key")
 
 
+class ResultTables(EligibilityTables, Protocol):
+    """What a builder reads of `croncord.state.state.ClusterState`."""
+
+    def has(self, rule: Rule) -> bool:
+        """Check whether the rule applies at the cluster's feature level."""
+
+
 class _Latest:
     """`JobResult.latest`."""
 
@@ -26,6 +34,7 @@ class _Latest:
         self.entries: dict[str, RunEntry] = {}
         self.failures = 0
         self.exempt_nodes: Counter[str] = Counter()
+        self.idle_nodes: Counter[str] = Counter()
         self._due: datetime | None = None
         self._below: defaultdict[str, set[str]] = defaultdict(set)
         self._without_lane: defaultdict[str, set[str]] = defaultdict(set)
@@ -69,6 +78,8 @@ class _Latest:
             self.failures += change
         elif status(entry).job == "exempt":
             _add(self.exempt_nodes, entry.target, change)
+        elif status(entry).dependents == "nothing":
+            _add(self.idle_nodes, entry.target, change)
 
 
 class _Conclusive:
@@ -134,7 +145,7 @@ class ResultBuilder:
             succeeded_at=self._succeeded_at,
         )
 
-    def add(self, run: Run, job: Job, tables: EligibilityTables) -> None:
+    def add(self, run: Run, job: Job, tables: ResultTables) -> None:
         """Add a run that has finished, or whose record was corrected."""
         if was_never_due(run):
             return
@@ -148,6 +159,9 @@ class ResultBuilder:
         if is_first_of_due_time:  # this scans all nodes, so it is not repeated for each of them
             self._forget_former_nodes(job, tables)
         meaning = status(run).job
+        if meaning == "success" and run.had_no_work and tables.has(Rule.IDLE_RUNS):
+            self._add_idle(run, slot, job, tables)
+            return
         if meaning in ("success", "failure"):
             self._conclusive.offer(scope, entry, cleared_scopes(job.spec, run.target))
             self._forget_dropped(scope, until=run.nominal_time)
@@ -160,15 +174,41 @@ class ResultBuilder:
             if _is_late_report(run) or (is_newest and self._is_complete(entry, job, tables)):
                 self._succeeded_at = _last_success(run, self._succeeded_at)
         elif meaning == "exempt":
-            # If n1 has succeeded and the worker w1 then leaves, the job has succeeded everywhere.
-            is_newest = self._latest.entries.get(slot) == entry
-            if is_newest and self._is_complete(entry, job, tables):
-                self._succeeded_at = _last_success(run, self._succeeded_at)
+            self._complete_others(run, slot, job, tables)
 
-    def ran_without_errors(self, nodes: int, job: Job, tables: EligibilityTables) -> bool:
+    def _add_idle(self, run: Run, slot: str, job: Job, tables: ResultTables) -> None:
+        """Leave the last success or failure in place for a run that had nothing to do."""
+        self._conclusive.withdraw(run.id)
+        self._forget_dropped(overlap_scope(job.spec.target, run.target), until=run.nominal_time)
+        if run.shard_count > 1:
+            self._complete_others(run, slot, job, tables)
+
+    def _complete_others(self, run: Run, slot: str, job: Job, tables: ResultTables) -> None:
+        """If n1 has succeeded, and n2 then leaves or has nothing to do, the job has succeeded."""
+        entry = RunEntry.of(run)
+        is_newest = self._latest.entries.get(slot) == entry
+        if is_newest and self._is_complete(entry, job, tables):
+            self._succeeded_at = _last_success(run, self._succeeded_at)
+
+    def has_success_for(self, due: datetime) -> bool:
+        """Whether a node has done its work for that due time."""
+        failed = sum(it.nominal_time == due for it in self._conclusive.failed.values())
+        return self._conclusive.due_times[due] > failed
+
+    def ran_without_errors(self, nodes: int, job: Job, tables: ResultTables) -> bool:
         """Whether that many nodes have finished the newest due time, and no script went wrong."""
-        has_errors = _concerns_job(self._conclusive.broken.values(), job, tables)
-        return len(self._latest.entries) >= nodes and not has_errors
+        idle = self._idle_nodes(tables)
+        broken = (it for it in self._conclusive.broken.values() if it.target not in idle)
+        return len(self._latest.entries) >= nodes and not _concerns_job(broken, job, tables)
+
+    def _idle_nodes(self, tables: ResultTables) -> Collection[str]:
+        """Return those that had nothing to do for the newest due time. Only the others count.
+
+        A former primary that once failed must not hide the successes of the new one forever.
+        """
+        if not tables.has(Rule.IDLE_RUNS):
+            return ()
+        return self._latest.idle_nodes
 
     def _add_to_latest(self, slot: str, entry: RunEntry) -> None:
         due = self._latest.due
@@ -191,7 +231,7 @@ class ResultBuilder:
             if not is_current_scope(scope, job, tables):
                 del self._dropped[scope]
 
-    def _is_complete(self, entry: RunEntry, job: Job, tables: EligibilityTables) -> bool:
+    def _is_complete(self, entry: RunEntry, job: Job, tables: ResultTables) -> bool:
         """Whether all nodes have succeeded for the entry's due time or a later one."""
         latest = self._latest
         conclusive = self._conclusive
@@ -199,9 +239,11 @@ class ResultBuilder:
             count for due, count in conclusive.due_times.items() if due >= entry.nominal_time
         )
         exempt = len(latest.exempt_nodes) if latest.due == entry.nominal_time else 0
-        if done < max(1, entry.shard_count - exempt):
+        idle = self._idle_nodes(tables)
+        if done < max(1, entry.shard_count - exempt - len(idle)):
             return False
-        if _concerns_job(conclusive.failed.values(), job, tables):
+        failed = (it for it in conclusive.failed.values() if it.target not in idle)
+        if _concerns_job(failed, job, tables):
             return False
         return not latest.failures or not self.result().failures(job, tables)
 
@@ -210,7 +252,7 @@ def replaced_by(result: JobResult, run: Run) -> JobResult | None:
     """Return what a builder would, at a fraction of its cost, if the run replaces all entries."""
     meaning = status(run).job
     is_whole = not (run.target or run.is_later or run.node_left) and run.shard_count == 1
-    if not is_whole or meaning not in ("success", "failure"):
+    if not is_whole or run.had_no_work or meaning not in ("success", "failure"):
         return None
     if result.dropped or any(result.conclusive):
         return None
@@ -253,7 +295,7 @@ def _add(counts: Counter[_Key], key: _Key, change: int) -> None:
         del counts[key]
 
 
-def result_of_runs(runs: Iterable[Run], job: Job, tables: EligibilityTables) -> JobResult:
+def result_of_runs(runs: Iterable[Run], job: Job, tables: ResultTables) -> JobResult:
     builder = ResultBuilder(JobResult())
     for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
         builder.add(run, job, tables)

@@ -65,6 +65,7 @@ _ENDED = {
     "deleted": "was deleted",
     "resumed": "was resumed",
     "closed": "no longer has an open alert",
+    "nothing_to_do": "had nothing to do, and no longer has an open alert",
 }
 """By `Notification.reason`: how an alert ended without a success."""
 _HOW = {"failed": "failed", "timed_out": TIMED_OUT}

@@ -41,6 +41,15 @@ def as_nothing_after_failure(run: Run) -> Run:
     )
 
 
+def as_nothing_after_missing_start(run: Run) -> Run:
+    """Return the same warning where the earlier script never started, as in a missed run."""
+    detail = (
+        "the script found nothing to do, so the failure of the run that it repeats stays open. "
+        "Acknowledge that failure if no work is left"
+    )
+    return msgspec.structs.replace(as_nothing_after_failure(run), detail=detail)
+
+
 def forbids_retry(codes: ExitCodes, run: Run) -> bool:
     return _own_exit_code(run) in codes.no_retry
 

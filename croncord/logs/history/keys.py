@@ -168,6 +168,8 @@ def matches(run: Run, where: RunFilter) -> bool:
             return False
     if where.job_ids is not None and run.job_id not in where.job_ids:
         return False
+    if run.reason is Reason.NOTHING_TO_DO and not where.idle:
+        return False
     if run.state is RunState.SKIPPED:
         is_paused = run.reason is Reason.PAUSED and not where.reason
         if not where.skipped or (is_paused and not where.paused):

@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.logs.history.counts import ROWS
 from croncord.logs.history.keys import (
     NOT_SKIPPED,
@@ -40,6 +40,7 @@ Step = tuple[bytes, bool]
 """A run id above which no further record matches, and whether its own record matches."""
 
 _SKIPPED = index_prefix(RunState.SKIPPED)
+_IDLE = index_prefix(Reason.NOTHING_TO_DO)
 
 
 class Query:
@@ -126,8 +127,13 @@ class Query:
         """Find the records that match all of a filter except `job_ids`."""
         if where.state == RunState.SKIPPED and not where.skipped:
             return iter(())
-        steps = islice(self._intersection(where, high), steps_max)
+        steps: Iterator[Step] = islice(self._intersection(where, high), steps_max)
+        if not where.idle:
+            steps = ((it, is_match and not self._is_idle(it)) for it, is_match in steps)
         return self._around_skips(where, steps, steps_max) if _hides_skips(where) else steps
+
+    def _is_idle(self, run_id: bytes) -> bool:
+        return self._reading.get("reason", _IDLE + run_id) is not None
 
     def _around_skips(
         self, where: RunFilter, steps: Iterator[Step], steps_max: int | None

@@ -226,6 +226,9 @@ class WhyService:
         is_outdated = is_late and any(it.did_work or it.is_missed_ping for it in last_runs)
         if not is_outdated:
             sentences.append(about_last_runs)
+        has_failure = any(it.kind == "failure" for it in problems)
+        if has_failure and last_runs and all(it.had_no_work for it in last_runs):
+            sentences.append("An earlier failure of the job is still open.")
         return " ".join(sentences)
 
     def _obstacle(self, state: ClusterState, job: Job) -> Obstacle | None:

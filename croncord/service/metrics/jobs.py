@@ -69,8 +69,8 @@ class JobMetrics:
         yield Family(
             "croncord_job_last_success_timestamp_seconds",
             "gauge",
-            "Unix time at which the job last finished successfully on all of its nodes; absent until "
-            "the first success",
+            "Unix time at which the job last finished successfully on all of its nodes, not counting "
+            "runs with nothing to do; absent until the first success",
             _present(it.succeeded_at for it in rows),
             _present(it.succeeded_at for it in others),
         )
@@ -173,7 +173,7 @@ class JobMetrics:
             good = self._run_history.page(
                 RunFilter(job_id=job_id, state=RunState.SUCCEEDED), limit=1
             )
-        return good[-1] if good else None
+        return next((it for it in reversed(good) if it.did_work), None)
 
 
 def _present(samples: Iterable[T | None]) -> list[T]:

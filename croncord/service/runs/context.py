@@ -37,8 +37,8 @@ class RunContextService:
             return RunContext()
         node = _node_of(state, run)
 
-        def runs(result: str = "") -> Neighbors:
-            where = RunFilter(job_id=run.job_id, node=node, state=result, skipped=False)
+        def runs(result: str = "", *, idle: bool = True) -> Neighbors:
+            where = RunFilter(job_id=run.job_id, node=node, state=result, skipped=False, idle=idle)
             return Neighbors(self._services.state_client, self._services.run_history, where)
 
         context = RunContext(
@@ -49,7 +49,7 @@ class RunContextService:
         )
         if run.state not in BROKEN_STATES or run.item:  # another item's success says nothing
             return context
-        successes = runs(RunState.SUCCEEDED)
+        successes = runs(RunState.SUCCEEDED, idle=False)
         context = replace(context, next_success=_related(await successes.after(run)))
         version: int | None
         if success := await successes.before(run):

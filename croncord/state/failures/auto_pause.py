@@ -7,7 +7,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.state.failures.overtaken import is_overtaken
-from croncord.state.failures.reading import is_stopped_by_guard
+from croncord.state.failures.reading import is_guarded_at_level_7, is_idle
 from croncord.state.state import ClusterState, FeatureTable
 
 _TRIGGERS_KEPT: Final = 10
@@ -23,7 +23,9 @@ def is_uncounted(job: Job, run: Run) -> bool:
 
 def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: bool) -> int:
     """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
-    if is_stopped_by_guard(state, run):
+    if is_guarded_at_level_7(state, run):
+        return job.failures
+    if is_idle(state, run) and not _has_other_node_worked(state, job, run):
         return job.failures
     is_per_node = job.spec.target.every_node
     counted = COUNTED_TRIGGERS.of(state)
@@ -43,6 +45,13 @@ def count_result(state: ClusterState, job: Job, run: Run, *, counts_failure: boo
             return job.failures
         counted[job.id] = (*known, trigger)[-_TRIGGERS_KEPT:]
     return job.failures + 1
+
+
+def _has_other_node_worked(state: ClusterState, job: Job, run: Run) -> bool:
+    """Whether n1 has succeeded, which resets the count once n2 has ended too, even without work."""
+    if run.shard_count == 1 or not job.spec.target.every_node:
+        return False
+    return state.result_builder(job.id).has_success_for(run.nominal_time)
 
 
 def _ran_without_errors(state: ClusterState, job: Job, run: Run) -> bool:

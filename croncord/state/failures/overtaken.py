@@ -13,7 +13,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
-from croncord.state.failures.reading import is_stopped_by_guard, new_failure, work_of_run
+from croncord.state.failures.reading import is_guarded_at_level_7, is_idle, new_failure, work_of_run
 from croncord.state.state import ClusterState
 
 
@@ -54,9 +54,10 @@ def _is_later_success(other: RunEntry, run: Run) -> bool:
 
 
 def _does_work(state: ClusterState, job: Job, success: Run, failure: OpenFailure) -> bool:
+    if is_idle(state, success) or is_guarded_at_level_7(state, success):
+        return False
     keys = covered_keys(success, work_of_run(state, job, success), job.spec)
-    is_covered = failure.work.key in keys and stands_in(success, failure, job, failure.failed_at)
-    return is_covered and not is_stopped_by_guard(state, success)
+    return failure.work.key in keys and stands_in(success, failure, job, failure.failed_at)
 
 
 def _repeats_work(job: Job, success: RunEntry, failure: OpenFailure) -> bool:

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.failures import OpenFailure, Silence, Work, work_of
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
@@ -60,8 +61,18 @@ def has_succeeded_since(state: ClusterState, job_id: str, since: datetime) -> bo
     return succeeded_at is not None and succeeded_at >= since
 
 
-def is_stopped_by_guard(state: ClusterState, run: Run) -> bool:
+def is_idle(state: ClusterState, run: Run) -> bool:
+    """Whether it had nothing to do, and so does not show that the job works.
+
+    A job for the first Monday of the month is as broken on Tuesday as it was on Monday.
+    """
+    return run.had_no_work and state.has(Rule.IDLE_RUNS)
+
+
+def is_guarded_at_level_7(state: ClusterState, run: Run) -> bool:
     """Whether an adopted entry's command did not start, so that it may still be broken."""
+    if state.has(Rule.IDLE_RUNS):
+        return False
     return run.had_no_work and run.job_id in ADOPTIONS.of(state)
 
 

@@ -41,7 +41,8 @@ from croncord.state.failures.reading import (
     backfill_of,
     has_succeeded_since,
     is_failing,
-    is_stopped_by_guard,
+    is_guarded_at_level_7,
+    is_idle,
     new_failure,
     repeated_failure,
     work_of_run,
@@ -69,6 +70,8 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
             withdraw_loss(state, run.id)
         return False
     if status(run).job == "success":
+        if is_idle(state, run):
+            return _record_idle(state, job, run, was_lost=was_lost)
         return _close(state, job, run, at, is_first_result=not (was_lost or run.rerun_of))
     if was_lost:
         _correct(state, job, run, at)
@@ -77,6 +80,34 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
     elif not is_overtaken(state, job, run):
         _open_if_owed(state, job, run, at)
     return False
+
+
+def _record_idle(state: ClusterState, job: Job, run: Run, *, was_lost: bool) -> bool:
+    """Leave the failures of other runs open. Return whether it has withdrawn its own loss."""
+    as_failure = new_failure(state, job, run)  # only for its slot and work
+    if run.item:
+        _note_listed_item(state, run, as_failure.work)
+    if was_lost:
+        return _withdraw_idle_loss(state, run)
+    if not run.rerun_of and state.failures.in_slot(as_failure.slot) is None:
+        count_in_backfill(state, backfill_of(run), succeeded=1)
+    return False
+
+
+def _note_listed_item(state: ClusterState, member: Run, work: Work) -> None:
+    """Keep the success of the member's group from closing the item's failures as unlisted."""
+    for failure in state.failures.of_job(member.job_id, work.item_key):
+        if failure.listed_at is None or failure.listed_at < member.decided_at:
+            store(state, replace(failure, listed_at=member.decided_at))
+
+
+def _withdraw_idle_loss(state: ClusterState, run: Run) -> bool:
+    loss = state.failures.of_run(run.id)
+    if loss is None or loss.silence or loss.is_overflow:
+        return False
+    withdraw_loss(state, run.id)
+    count_in_backfill(state, loss.backfill, succeeded=1)
+    return True
 
 
 def _replaces_blocked_step(run: Run) -> bool:
@@ -113,6 +144,8 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
     if job is None:
         return False
     if status(result).job == "success":
+        if is_idle(state, result):
+            return False
         return _close(state, job, result, at, is_first_result=False)
     whole = new_failure(state, job, result)
     # Such members have opened their own entries, which may have closed or merged by now.
@@ -350,14 +383,11 @@ def _before_every_node(state: ClusterState, run: Run, done: OpenFailure) -> Open
 
 def _is_untested(state: ClusterState, run: Run, failure: OpenFailure) -> bool:
     has_run = status(failure.run).broke != "no" and failure.run.reason != Reason.START_FAILED
-    return bool(failure.silence) or (has_run and is_stopped_by_guard(state, run))
+    return bool(failure.silence) or (has_run and is_guarded_at_level_7(state, run))
 
 
 def _stays_owed(state: ClusterState, result: Run, failure: OpenFailure) -> bool:
-    """Whether a success hides that it did not try the failed command or item.
-
-    If the script of an adopted job failed, only a run that does work closes the failure.
-    """
+    """Whether a success hides that it did not try the failed command or item."""
     if _is_untested(state, result, failure):
         return True
     # A group with tolerated failures is a warning too, and does not say what its members found.
@@ -419,6 +449,8 @@ def _unlisted_items(state: ClusterState, run: Run, keys: Collection[str]) -> Ite
     items = state.failures.of_job(run.job_id, _ITEMS)
     tolerated = {it.work.item for it in items if it.group == run.group}
     for failure in items:
+        if failure.listed_at is not None and failure.listed_at >= run.decided_at:
+            continue
         is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
         if is_absent and replace(failure.work, item="").key in keys:
             yield failure
@@ -455,9 +487,7 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
         count_in_backfill(state, failure.backfill, failed=-1)
     # A node that returns can report on both losses, and on the earlier one first.
     current = state.run(earlier.id) if earlier else None
-    if current and status(current).job == "success":
-        return
-    if current and current.is_open and failure.count <= 2:
+    if current and _leaves_no_failure(state, current, failure):
         return
     if failure.count > 1:
         restored = replace(
@@ -465,6 +495,16 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
         )
         if not (state.failures.of_run(restored.run.id) or state.failures.in_slot(restored.slot)):
             store(state, restored)
+
+
+def _leaves_no_failure(state: ClusterState, earlier: Run, failure: OpenFailure) -> bool:
+    """Whether the entry is settled by the lost run before the one that it shows.
+
+    A run that is active again, or had nothing to do, does not repair a failure before the two.
+    """
+    if earlier.is_open or is_idle(state, earlier):
+        return failure.count <= 2
+    return status(earlier).job == "success"
 
 
 def settle_silence(

@@ -38,7 +38,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.status import status
 from croncord.state.delegations.alerts import hold, note_finish_time
 from croncord.state.failures.giving_up import GIVEN_UP, is_given_up_skip
-from croncord.state.failures.reading import new_failure, silence_of, work_of_run
+from croncord.state.failures.reading import is_idle, new_failure, silence_of, work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.notifications.outbox import (
     note_missed_time,
@@ -177,12 +177,21 @@ def _as_problems_require(
         return AlertDecision((), without_run(before, row.id))
     if status(row).job != "success":
         return judged
+    if is_idle(state, row) and _follows_missed_deadline(row, before):
+        kept = msgspec.structs.replace(judged, alert_state=without_run(before, row.id))
+        return _without_recovery(state, job, kept)
     if _ends_missed_deadline(state, row, judged.alert_state):
         alert_state = msgspec.structs.replace(judged.alert_state, missed_deadline=None)
         judged = msgspec.structs.replace(judged, alert_state=alert_state)
     if job.is_auto_paused or _has_overdue_run(state, job, judged.alert_state):
         return _without_recovery(state, job, judged)
     return judged
+
+
+def _follows_missed_deadline(run: Run, alert_state: AlertState) -> bool:
+    """Whether the deadline was that of an earlier run, whose work may still be undone."""
+    missed = alert_state.missed_deadline
+    return missed is not None and missed <= run.nominal_time
 
 
 def _has_overdue_run(state: ClusterState, job: Job, alert_state: AlertState) -> bool:

@@ -18,8 +18,8 @@ from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import status
-from croncord.state.failures.reading import work_of_run
+from croncord.domain.runs.status import FAILURE_STATES, status
+from croncord.state.failures.reading import is_idle, work_of_run
 from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
@@ -105,6 +105,9 @@ def _meets(state: ClusterState, job: Job, success: Run, unmet: Unmet) -> bool:
     """Whether a success has done the work, by the rules that close an open failure."""
     if success.nominal_time <= unmet.due:
         return success.nominal_time == unmet.due
+    has_failed = unmet.job_id == job.id and unmet.state in FAILURE_STATES
+    if has_failed and is_idle(state, success):
+        return False
     if is_for_earlier_date(success, unmet.business_date):
         return False
     return not unmet.work or unmet.work in covered_keys(

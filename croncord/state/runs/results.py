@@ -9,7 +9,11 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.model import ExitCodes, Instant
-from croncord.domain.runs.exit_codes import as_nothing_after_failure, with_meaning
+from croncord.domain.runs.exit_codes import (
+    as_nothing_after_failure,
+    as_nothing_after_missing_start,
+    with_meaning,
+)
 from croncord.domain.runs.lifecycle import (
     KnownReason,
     MaybeReason,
@@ -31,6 +35,7 @@ from croncord.domain.runs.record import (
 from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
+from croncord.state.failures.reading import is_idle
 from croncord.state.failures.recording import repeated_failures
 from croncord.state.groups.fan_out_data import with_checked_items
 from croncord.state.groups.group import with_node_expected
@@ -184,6 +189,8 @@ def _judged(state: ClusterState, ended: Run, result: RunResult, at: datetime) ->
     ended = with_checked_items(state, ended)
     if ended.had_no_work and _follows_failure(state, ended, at):
         ended = as_nothing_after_failure(ended)
+    elif is_idle(state, ended) and repeated_failures(state, ended, at):
+        ended = as_nothing_after_missing_start(ended)
     return with_wait_warning(ended)
 
 

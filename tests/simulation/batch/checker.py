@@ -114,13 +114,13 @@ def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
 
 
 def _repeats_a_failed_date(seen: Evidence, launch: Launch, run: BatchRun) -> bool:
-    """Whether a user has asked for a date again, on which the same script had broken."""
+    """Whether a user has asked for a date again, on which the same work was left undone."""
     if run.trigger not in ("manual", "backfill", "after"):
         return False
     return any(
         (it.business_date, it.slot) == (run.business_date, run.slot)
         and it.created < run.ended
-        and (it.state == "failed" or it.was_lost)
+        and (it.state in ("failed", "missed", "skipped") or it.was_lost)
         for other in seen.launches[launch.job.name]
         for it in other.runs
     )

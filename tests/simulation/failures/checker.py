@@ -11,7 +11,7 @@ from itertools import dropwhile
 
 from tests.simulation.batch.days import DAY_SECONDS
 from tests.simulation.batch.history import NOTHING, SKEW_SECONDS, SUCCESS_REASONS
-from tests.simulation.batch.launches import FAILED, Launch
+from tests.simulation.batch.launches import Launch
 from tests.simulation.failures.history import Ending, FailureHistory, FailureRequest, Listed, Step
 from tests.simulation.failures.work import Task, Work, task_of
 from tests.simulation.workflow.checker import Report
@@ -98,6 +98,8 @@ class _Checker:
         if run.id in self._unrepaired:
             self._debts = [it for it in self._debts if it.task.run.id != run.id]
             self.report.counts["kept after a rerun with nothing to do"] += 1
+        elif run.state == "succeeded" and self._is_idle(run):
+            self._end_idle(task)
         elif run.state == "succeeded":
             self._succeed(task)
         elif is_late:
@@ -108,11 +110,22 @@ class _Checker:
             self._debts.append(Debt(task, task.work, is_held=True))
         if run.group:
             self._end_member(task)
-        elif task.job.takes_items and run.state == "succeeded":  # its list is empty
-            self._complete_group(task)
+
+    def _is_idle(self, run: Ending) -> bool:
+        """Whether a success had nothing to do. Only an empty list lets it run no script."""
+        processes = [it for it in self._history.executions if it.run_id == run.id]
+        return not processes or processes[-1].exit_code == NOTHING
+
+    def _end_idle(self, task: Task) -> None:
+        """It repairs nothing, but shows that it was not lost after all."""
+        for debt in self._debts[:]:
+            if debt.task.run.id == task.run.id:
+                self._close(debt, "a late success")
+        if any(it.work.job == task.run.job for it in self._owed()):
+            self.report.counts["kept after a run with nothing to do"] += 1
 
     def _leaves_failure_open(self, task: Task) -> bool:
-        """Whether it repeats a listed run and found nothing to do, after a script had broken."""
+        """Whether it repeats a listed run and found nothing to do."""
         run = task.run
         processes = [it for it in self._history.executions if it.run_id == run.id]
         if run.state != "succeeded" or not processes or processes[-1].exit_code != NOTHING:
@@ -123,10 +136,9 @@ class _Checker:
         listed = [it for it in listed if it.task.run.id != run.id and it.work.job == run.job]
         own = [it for it in listed if task.repeats(it.task) and it.task.run.slot == run.slot]
         own = own or [it for it in listed if _would_repair(task, it)]
-        has_broken = run.attempt > 1 or any(it.task.run.state in FAILED for it in own)
-        is_right = has_broken == (run.reason == "warning")
+        is_right = (run.attempt > 1 or bool(own)) == (run.reason == "warning")
         self._require(is_right, "nothing to do after a failure is a warning", task)
-        return has_broken and bool(own)
+        return bool(own)
 
     def _check_script(self, task: Task) -> None:
         run, until = task.run, self._step.time + SKEW_SECONDS
@@ -240,7 +252,9 @@ class _Checker:
         if run is not last or run.group in self._step.active.values():
             return
         result = Launch(task.job, [*members.values()], [], None).result
-        if result in ("success", "nothing"):
+        if result == "nothing":
+            return
+        if result == "success":
             self._complete_group(_for_group(task))
         elif all(it.task.run.group != run.group for it in self._owed()):
             # A dropped group without inputs of its own is one failure.
@@ -269,11 +283,11 @@ class _Checker:
                 self._close(debt, "a group without its item")
 
     def _may_lack_input(self, group: Task, debt: Debt) -> bool:
-        """Whether a group for the failed time has no items or a warning, so the item stays listed."""
+        """Whether a group for the failed time has a warning, so the item stays listed."""
         members = self._members[group.run.group].values()
         has_warning = any(it.state != "succeeded" or it.reason == "warning" for it in members)
         listed = (it.task for it in self._with_work(debt.work) if self._was_listed(it))
-        return (has_warning or not members) and any(map(group.is_meant_for, listed))
+        return has_warning and any(map(group.is_meant_for, listed))
 
     def _compare(self, listed: frozenset[Listed]) -> None:
         tasks = {it: self._tasks[it.run_id] for it in listed}
@@ -324,7 +338,7 @@ class _Checker:
         if run.group in {*self._step.active.values()} - {""}:
             return False
         results = self._members[run.group].values() if run.group else [run]
-        if any(it.state != "succeeded" for it in results):
+        if any(it.state != "succeeded" for it in results) or all(map(self._is_idle, results)):
             return False
         if not (task.is_for_the_past or task.is_date_given):
             return True

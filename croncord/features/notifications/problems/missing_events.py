@@ -20,7 +20,6 @@ from croncord.domain.notifications.model import AlertState, Notification, Outage
 from croncord.domain.notifications.routing import alert_kind
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.record import run_id
-from croncord.domain.runs.status import status
 from croncord.errors import ScheduleError
 from croncord.features.notifications.problems.findings import Finding, Findings, is_of_whole_host
 from croncord.features.notifications.problems.scope import Scope
@@ -283,7 +282,7 @@ def _recovery(state: ClusterState, alert: Notification, now: datetime) -> Notifi
     if was_given_up(state, job.id, problem_start(alert)):
         return replace(end, is_given_up=True)
     for run in reversed(state.recent.get(job.id, ())):
-        if status(run).job == "success" and (run.finished_at or now) >= alert.at:
+        if run.did_work and (run.finished_at or now) >= alert.at:
             # The newest success may have done other work than the one that repaired the failure.
             recovery = result_notification(state, job, run, now, "recovery")
             return replace(recovery, since=end.since, work="")

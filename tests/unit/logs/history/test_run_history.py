@@ -135,7 +135,7 @@ rows = st.builds(
     st.integers(0, 12),
     job=st.sampled_from(["j1", "j2", "j"]),
     state=st.sampled_from(["succeeded", "failed", "skipped"]),
-    reason=st.sampled_from([None, "overlap", "paused"]),
+    reason=st.sampled_from([None, "overlap", "paused", "nothing_to_do"]),
     node=st.sampled_from([None, "n1", "n12"]),
     trigger=st.sampled_from(["schedule", "manual"]),
 ).filter(lambda run: run.state != "skipped" or run.reason)
@@ -151,6 +151,7 @@ filters = st.builds(
     until=minutes,
     skipped=st.booleans(),
     paused=st.booleans(),
+    idle=st.booleans(),
 )
 steps = st.lists(st.lists(rows, max_size=6) | filters | st.just("flush"), max_size=25)
 
@@ -165,6 +166,7 @@ def expected(model, where, limit, before):
             and (where.since is None or run.nominal_time >= where.since)
             and (where.until is None or run.nominal_time < where.until)
             and (not before or run.id < before)
+            and (where.idle or run.reason != "nothing_to_do")
             and (where.skipped or run.state != "skipped")
             and (where.paused or where.reason or (run.state, run.reason) != ("skipped", "paused"))
         )

@@ -22,6 +22,14 @@ async def test_mapped_exit_code_names_its_list(kind, reason):
     assert status.startswith("The last run of job had nothing to do") == (kind == "nothing")
 
 
+async def test_nothing_to_do_does_not_hide_an_open_failure():
+    cluster, run = launched(exit_codes=ExitCodes(nothing=(9,)))
+    cluster.finish(run, RunState.FAILED)
+    cluster.run_until(at(120))
+    cluster.finish(*cluster.claim_all(), exit_code=9)
+    assert (await cluster.why()).summary.endswith("An earlier failure of the job is still open.")
+
+
 async def test_after_end_time_is_explained_before_it_comes():
     cluster = WhyCluster()
     cluster.add_job(schedule="@after-end 10m")

@@ -33,6 +33,12 @@ async def test_a_job_that_never_ran_has_no_time_of_success(backend):
     }
 
 
+async def test_a_run_with_nothing_to_do_is_no_last_success(backend):
+    await backend.job(exit_codes={"nothing": [1]})
+    await backend.ran(state="failed")
+    assert ("last_success_timestamp_seconds", "backup") not in await figures(backend)
+
+
 async def test_the_last_success_is_reported_after_any_number_of_failures(backend):
     await backend.job()
     run_id = await backend.ran(state="succeeded")

@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict
 from croncord.features.backfills.operations import BackfillQuery
@@ -411,6 +412,29 @@ async def test_a_second_backfill_with_nothing_to_do_repairs_nothing(backend, sha
     assert await backfills(backend) == [("failed", 1, 1, 0)] * 2
     assert await repair(backend) == ["load"]
     assert await backfills(backend) == [("succeeded", 2, 0, 0)] * 2
+
+
+async def test_an_empty_list_closes_no_failure_of_an_item(backend):
+    await backend.job("extract")
+    await backend.job("load", for_each={"from": "extract"}, **AFTER_EXTRACT)
+    await backend.start("extract")
+    await backend.end("extract", messages=Messages(items=("a",)))
+    await backend.end("load", "failed")
+    await backend.start("extract")
+    await backend.end("extract")
+    assert backend.runs("load")[-1].reason == "nothing_to_do"
+    assert [it.work.item for it in backend.state.failures.values()] == ["a"]
+
+
+async def test_a_rerun_with_nothing_to_do_does_not_repair_a_run_that_never_started(backend):
+    await backend.job("load", **IDLE)
+    await backend.start("load")
+    await backend.end("load", "failed", exit_code=None, reason=Reason.START_FAILED)
+    await rerun_all(backend)
+    await end(backend, "load", "nothing")
+    assert "stays open" in backend.runs("load")[-1].detail
+    (error,) = await rerun_all(backend)
+    assert "Acknowledge the failure" in error
 
 
 async def test_a_run_for_a_failed_date_with_nothing_to_do_repairs_nothing(backend):

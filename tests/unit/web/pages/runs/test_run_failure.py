@@ -75,6 +75,18 @@ async def context(backend, run, caller=VIEWER):
     return await backend.services.get(RunContextService).get(caller, RunRead(run=run.id))
 
 
+async def test_a_run_with_nothing_to_do_is_neither_the_last_nor_a_later_success(page_client):
+    backend = page_client.backend
+    worked, first, *_ = await history(backend, ".F")
+    idle = {"reason": Reason.NOTHING_TO_DO}
+    await history(backend, ".", start=START + timedelta(hours=2), **idle)
+    (failed,) = await history(backend, "F", start=START + timedelta(hours=3))
+    await history(backend, ".", start=START + timedelta(hours=4), **idle)
+    found = await context(backend, failed)
+    assert (found.last_success.id, found.first_failure.id) == (worked.id, first.id)
+    assert found.next_success is None
+
+
 async def test_the_error_is_linked_to_its_line(page_client, backend):
     run = await launched(backend)
     await backend.write(run, b"batch\n" * 3000)
