@@ -44,6 +44,8 @@ class Rule(Enum):
     ADDED_REPLICAS = 8, "A member that stores a log for its replicas joins them"
     # It counts as a success: it closes failures and sends a recovery, unless its job is adopted.
     IDLE_RUNS = 8, "A run with nothing to do repairs nothing"
+    # Without `notify.too_long_seconds`, nothing alerts until the queue is full.
+    BLOCKED_QUEUES = 8, "A run that holds up the queue of a `queue_all` job takes too long"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -19,7 +19,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status, status_of
 
 STUCK_AFTER: Final = timedelta(hours=1)
-"""Scheduled runs that are skipped because of an active run cause an alert once it is this old."""
+"""An active run for which later runs are skipped or queued causes an alert once it is this old."""
 _BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
 _WHOLE_JOB: Final = ""
 """The scope of an alert that is not about one node."""

@@ -20,7 +20,6 @@ from croncord.domain.notifications.model import (
     Route,
     Style,
 )
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
@@ -118,14 +117,6 @@ def late_since(job: Job, alert_state: AlertState, now: datetime) -> datetime | N
         return None
     since = expires_at(job, alert_state)
     return since if since <= now else None
-
-
-def takes_too_long(job: Job, run: Run, alert_state: AlertState, now: datetime) -> bool:
-    """Return whether a run has exceeded `notify.too_long_seconds` without an alert so far."""
-    limit = job.spec.notify.too_long_seconds
-    if limit is None or run.state is not RunState.RUNNING or run.claimed_at is None:
-        return False
-    return run.id not in alert_state.long_runs and now - run.claimed_at > timedelta(seconds=limit)
 
 
 def needs_deadline_alert(

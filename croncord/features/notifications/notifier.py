@@ -16,8 +16,7 @@ from croncord.clock import Clock
 from croncord.clock.changes import wait_at_most
 from croncord.domain.delegation import REPORT_WITHIN
 from croncord.domain.notifications.lateness import timer_start
-from croncord.domain.notifications.model import AlertState
-from croncord.domain.notifications.routing import is_overdue, takes_too_long
+from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import CronCordError, NoLeader
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_pings import MissedPings
@@ -29,6 +28,7 @@ from croncord.state.delegations.alerts import LATE_REPORTS, is_arriving
 from croncord.state.heartbeats import CheckExternalRuns, RecordMissedPings
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import RecordDeliveries
+from croncord.state.notifications.open_alerts import takes_too_long
 from croncord.state.notifications.outbox import PENDING_MAX
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
@@ -36,7 +36,6 @@ from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
 
 BATCH = 500
-_NOTHING = AlertState()
 
 
 def alarms(
@@ -116,10 +115,7 @@ def _long_runs(state: ClusterState, now: datetime, must_wait: Callable[[str], bo
     found = []
     for run in state.open_runs.values():
         job = state.jobs.get(run.job_id)
-        if job is None or job.spec.notify.too_long_seconds is None:
-            continue
-        alert_state = state.watches.get(job.id, _NOTHING)
-        if takes_too_long(job, run, alert_state, now) and not must_wait(job.id):
+        if job and takes_too_long(state, job, run, now) and not must_wait(job.id):
             found.append(run.id)
     return found
 

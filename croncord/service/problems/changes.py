@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from croncord.domain.model import Job
 from croncord.service.changed_keys import ChangedKeys
 from croncord.service.problems.kinds import JOB_STATE_KINDS
+from croncord.state.notifications.open_alerts import long_run_seconds
 from croncord.state.notifications.reports import ACKNOWLEDGED
 from croncord.state.state import ClusterState
 
@@ -126,7 +127,7 @@ def _shared_stamp(state: ClusterState) -> object:
 
 def _depends_on_time(state: ClusterState, job: Job) -> bool:
     """Whether the job can be late, can take too long, or has a failure that can expire."""
-    if job.spec.late_after_seconds or job.spec.notify.too_long_seconds:
+    if job.spec.late_after_seconds or long_run_seconds(state, job):
         return True
     return job.id in state.failures.acknowledged_counts
 

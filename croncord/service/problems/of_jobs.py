@@ -20,7 +20,7 @@ from croncord.domain.runs.status import status
 from croncord.service.jobs.heartbeats import owed_ping
 from croncord.service.problems.problem import Problem
 from croncord.state.failures.reading import still_failing
-from croncord.state.notifications.open_alerts import overdue_run
+from croncord.state.notifications.open_alerts import long_run_seconds, overdue_run
 from croncord.state.state import ClusterState
 
 _NOTHING: Final = AlertState()
@@ -145,8 +145,9 @@ def too_long(state: ClusterState, job: Job, now: datetime) -> Problem | None:
     if found is None:
         return None
     since, run_id = found
-    seconds = job.spec.notify.too_long_seconds or 0
-    summary = f"has been running for more than {span(seconds)}"
+    summary = f"has been running for more than {span(long_run_seconds(state, job) or 0)}"
+    if job.spec.notify.too_long_seconds is None:
+        summary += ", and holds up its queued runs"
     problem = _of_job(state, job, "too_long", "too_long", summary)
     path = f"/runs/{run_id}" if run_id else problem.path
     return msgspec.structs.replace(problem, since=since, run_id=run_id, path=path)

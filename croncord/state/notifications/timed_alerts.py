@@ -14,7 +14,6 @@ from croncord.domain.notifications.routing import (
     is_overdue,
     kinds_of,
     needs_deadline_alert,
-    takes_too_long,
     with_long_run,
     with_too_long_alert,
 )
@@ -30,6 +29,7 @@ from croncord.state.notifications.alerts import (
 )
 from croncord.state.notifications.delay_alert import end_delay_alert
 from croncord.state.notifications.deliveries import ERROR_CHARACTERS
+from croncord.state.notifications.open_alerts import takes_too_long
 from croncord.state.notifications.outbox import notify_job
 from croncord.state.state import ClusterState, Outcome
 
@@ -131,7 +131,7 @@ class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag
         if run is None or (job := state.jobs.get(run.job_id)) is None:
             return False
         alert_state = state.watches.get(job.id, AlertState())
-        if not takes_too_long(job, run, alert_state, self.at):
+        if not takes_too_long(state, job, run, self.at):
             return False
         notify_overdue(state, job, self.at, run)
         store_alert_state(state, job.id, alert_state, with_long_run(job, run, alert_state))

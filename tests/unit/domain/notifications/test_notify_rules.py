@@ -11,7 +11,6 @@ from croncord.domain.notifications.routing import (
     is_overdue,
     kinds_of,
     next_try,
-    takes_too_long,
     without_unused_alerts,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -153,15 +152,6 @@ def test_a_job_that_runs_on_one_node_keeps_no_alert_of_a_node():
     assert without_unused_alerts(job, old) == AlertState(
         since=NOON, is_late=True, trouble={"": "failure"}
     )
-
-
-def test_a_run_takes_too_long_once_and_only_while_it_runs():
-    job, row = job_and_row(notify=Notify(too_long_seconds=10))
-    running = msgspec.structs.replace(row, state=RunState.RUNNING, claimed_at=NOON)
-    assert takes_too_long(job, running, AlertState(), at(11))
-    assert not takes_too_long(job, running, AlertState(), at(10))
-    assert not takes_too_long(job, running, AlertState(long_runs=(running.id,)), at(11))
-    assert not takes_too_long(job, row, AlertState(), at(11))
 
 
 def test_a_channel_that_answers_and_refuses_is_asked_ever_more_rarely():
