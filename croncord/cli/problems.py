@@ -280,6 +280,8 @@ def _problem_details(
     """Yield the lines below a problem's heading."""
     if problem.detail:
         yield problem.detail
+    if problem.hint:
+        yield problem.hint
     if jobs := sorted({it.name for it in consequences}):
         yield f"This affects {fmt.plural(len(jobs), 'job')}: {named(jobs, shown=_JOBS_NAMED)}"
         yield f"For the problems of one job: croncord problem list --job {shlex.quote(jobs[0])}"

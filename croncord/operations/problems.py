@@ -66,6 +66,8 @@ class OpenProblem(View, frozen=True, kw_only=True):
     """A sentence that says which channels were notified, and why the others were not."""
     caused_by: str = ""
     """The key of its only cause, if that is a problem about absent nodes in the same list."""
+    hint: str = ""
+    """What to do if the failure is the job's normal result."""
 
 
 class OpenProblemPage(View, frozen=True, kw_only=True):

@@ -356,6 +356,8 @@ class RunView(View, frozen=True, kw_only=True):
     """Why a queued run has not started. Set only when a single run is requested."""
     node_warning: str = ""
     """Names the unreachable nodes that matter to the run. Not in lists."""
+    hint: str = ""
+    """What to do if the failure is the job's normal result. Set only when a single run is requested."""
 
     def storage_failure(self, attempt: int) -> str:
         """Say that an attempt's node could not store its logs, or return an empty string."""

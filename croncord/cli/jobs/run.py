@@ -244,6 +244,8 @@ def describe_run(run: RunView, *, is_followed: bool) -> str:
     """Summarize a run, with its error unless its logs have just shown it."""
     is_start = run.reason == Reason.START_FAILED
     error = run.detail if is_start else run.error
+    if run.hint:
+        return f"{summary(run)}\n  {fmt.printable(run.hint)}"
     if not error:
         return summary(run)
     is_in_logs = not is_start or error in run.excerpt

@@ -289,6 +289,8 @@ def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
         )
     if run.error and run.error != run.detail:
         echo(f"  {fmt.printable(run.error)}")
+    if run.hint:
+        echo(f"  {fmt.printable(run.hint)}")
     if run.execution and run.exit_code == 127:
         echo(
             f"  Use the command's absolute path, or set the directory or PATH: croncord job edit {run.job}"

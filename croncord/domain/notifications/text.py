@@ -99,6 +99,8 @@ class JobFacts(NamedTuple):
     description: str = ""
     zone: tzinfo = UTC
     timeouts: Timeouts = MappingProxyType({})
+    hint: str = ""
+    """What to do if the failure is the job's normal result."""
 
 
 _NO_FACTS = JobFacts()
@@ -241,6 +243,8 @@ def _other_event_lines(notification: Notification, facts: JobFacts) -> list[str]
         where = f" on {notification.node}" if notification.node else ""
         attempt = f", attempt {max(1, notification.attempt)}" if notification.run_id else ""
         lines.append(f"Scheduled for {_clock(notification.nominal_time, zone)}{where}{attempt}.")
+    if facts.hint:
+        lines.append(facts.hint)
     if _is_repeating_skip(notification):
         lines.append("Further skips like this one are not reported until the job succeeds again.")
     if notification.kind == "missed" and notification.reason == "no_quorum":

@@ -32,6 +32,7 @@ from croncord.service.problems.problem import Problem
 from croncord.service.problems.rows import ProblemRows
 from croncord.service.problems.summary import count
 from croncord.service.runs.failure_actions import FailureActions
+from croncord.service.runs.hints import hint_for_run
 from croncord.state.failures.giving_up import is_given_up, would_give_up
 from croncord.state.failures.reading import still_failing
 from croncord.state.notifications.outbox import is_muted
@@ -45,6 +46,7 @@ class ProblemService:
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
         self._failures = services.failures
+        self._history = services.run_history
         self._actions = services.get(FailureActions)
         self._rows = services.get(ProblemRows)
 
@@ -109,6 +111,7 @@ class ProblemService:
             is_notified=notified.is_notified,
             notification=notified.text,
             caused_by="",
+            hint="",
         )
         if job is None or problem.kind != "failure":
             return view
@@ -121,6 +124,9 @@ class ProblemService:
             gives_up=any(would_give_up(state, it, now) for it in kept),
             may_rerun=caller.may_job("run", job.spec.tags) and not job.spec.heartbeat,
             detail=await self._failures.error_text(caller, job, problem.run_id),
+            hint=hint_for_run(
+                state, state.run(problem.run_id) or self._history.get(problem.run_id)
+            ),
         )
 
     @implements(ops.ACKNOWLEDGE_PROBLEMS)

@@ -46,6 +46,7 @@ from croncord.service.lookup import (
     open_runs_of,
 )
 from croncord.service.paging import check_limit
+from croncord.service.runs.hints import hint_for_run
 from croncord.service.runs.history import (
     job_ids_of,
     list_order,
@@ -216,6 +217,7 @@ class RunService:
             confirmed_bytes=safe,
             waits_for=waits,
             node_warning=run_warning(state, run),
+            hint=hint_for_run(state, run),
             wait=wait_view(run, state, self._node_reports(), caller),
         )
 

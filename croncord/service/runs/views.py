@@ -47,6 +47,7 @@ def run_view(
     confirmed_bytes: int | None = None,
     waits_for: str = "",
     node_warning: str = "",
+    hint: str = "",
     wait: WaitView | None = None,
 ) -> RunView:
     """Return the view of a run.
@@ -101,6 +102,7 @@ def run_view(
         kill=kill,
         waits_for=waits_for,
         node_warning=node_warning,
+        hint=hint,
         wait=wait or wait_view(run),
     )
 

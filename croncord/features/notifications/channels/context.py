@@ -28,6 +28,7 @@ from croncord.protocol.log_frames import LogText
 from croncord.protocol.ports import LogKey, RunHistory, RunLogs
 from croncord.schedule.zones import zone_info
 from croncord.service.problems.masking import JobMask
+from croncord.service.runs.hints import hint_for_alert
 from croncord.state.notifications.alerts import EXCERPT_CHARACTERS
 from croncord.state.state import ClusterState
 
@@ -60,7 +61,8 @@ def job_facts(state: ClusterState, notification: Notification) -> JobFacts:
     if job is None:
         return JobFacts(timeouts=timeouts)
     description = JobMask([job]).text(_description(job.spec))
-    facts = JobFacts(job.spec.owner, description, timeouts=timeouts)
+    hint = hint_for_alert(state, notification)
+    facts = JobFacts(job.spec.owner, description, timeouts=timeouts, hint=hint)
     with suppress(ScheduleError):  # time zone data can differ between nodes
         facts = facts._replace(zone=zone_info(job.spec.timezone))
     return facts

@@ -15,6 +15,7 @@ from croncord.service.auth.visibility import sees_job_id
 from croncord.service.problems.failure_index import CurrentFailure
 from croncord.service.problems.grouping import ProblemRow
 from croncord.service.problems.notified import NotificationStatus, Notified
+from croncord.service.runs.hints import hint_for_run
 from croncord.service.runs.views import run_view
 from croncord.service.services import Services
 from croncord.state.failures.reading import is_failing
@@ -114,10 +115,12 @@ def _notified(
 
 
 def _run(services: Services, caller: Caller, run_id: str) -> RunView | None:
+    state = services.replica.state
     try:
-        return run_view(services.runs.row(services.replica.state, caller, run_id))
+        run = services.runs.row(state, caller, run_id)
     except NotFound:
         return None
+    return run_view(run, hint=hint_for_run(state, run))
 
 
 def _workflow(services: Services, caller: Caller, run: RunView) -> Workflow | None:
