@@ -50,7 +50,7 @@ class ImportedLine(ImportedJob):
     @property
     def sentence(self) -> str:
         """A description of how the line was interpreted."""
-        return describe(self.line, self.crontab.user)
+        return describe(self.line, self.crontab.user, self.spec.timezone if self.spec else "")
 
     @property
     def warnings(self) -> tuple[str, ...]:

@@ -33,7 +33,7 @@ def job_fields(
     - `source` names the crontab in job descriptions.
     - `timezone` is the host's time zone, and `node` its node name, if it is a node.
     - Without `is_bound`, only `@reboot` jobs are pinned to that node.
-    - `user` owns a crontab that has no user column.
+    - `user` owns a crontab that has no user column. `timezone` applies unless the crontab sets one.
     - `given` holds the names that are already taken.
     """
     given = {} if given is None else given
@@ -63,7 +63,7 @@ def job_fields(
     return found
 
 
-def describe(line: Line, user: str = "") -> str:
+def describe(line: Line, user: str = "", timezone: str = "") -> str:
     """Describe a parsed line in one sentence, followed by its notes in parentheses.
 
     `user` owns a crontab that has no user column.
@@ -74,17 +74,18 @@ def describe(line: Line, user: str = "") -> str:
     if isinstance(line, Assignment):
         value = "" if is_credential(line.name, line.value) else f" to {line.value!r}"
         return f"Line {line.line} sets {line.name}{value} for the lines below.{notes}"
-    return f"Line {line.line}: {_sentence(line, line.user or user)}.{notes}"
+    return (
+        f"Line {line.line}: {_sentence(line, line.user or user, line.timezone or timezone)}.{notes}"
+    )
 
 
-def _sentence(entry: Entry, user: str) -> str:
-    when = "At boot" if entry.at_boot else explain(entry.schedule)
-    zone = f" ({entry.timezone})" if entry.timezone else ""
+def _sentence(entry: Entry, user: str, timezone: str) -> str:
+    when = "At boot" if entry.at_boot else explain(entry.schedule, timezone=timezone)
     late = ""
     if entry.jitter_seconds:
         late = f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
     caller = user or "the CronCord service user"
-    parts = [f"{when}{zone}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
+    parts = [f"{when}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
     parts.append(f"in {entry.home}" if entry.home else "in the user's home directory")
     if entry.stdin:
         count = entry.stdin.count("\n")

@@ -39,7 +39,7 @@ def run_import(croncord, cron_d, *options):
 def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(croncord, node, cron_d):
     status, out, err = run_import(croncord, cron_d)
     assert status == 1
-    assert "At 23:59 every day, /bin/sh runs" in out
+    assert "At 23:59 every day (Europe/Berlin), /bin/sh runs" in out
     assert "Line 6 is not imported: never runs" in out
     assert "3 jobs (3 created), 1 line rejected." in out
     assert "created       sysstat-debian-sa1\n" in out
