@@ -39,6 +39,7 @@ from croncord.scheduler.misfire import (
 from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.rescheduling import resumption
+from croncord.scheduler.waits import takes_next_file
 from croncord.scheduler.zone_updates import postponement
 from croncord.state.business_days import calendar_revision
 from croncord.state.runs.backlog import as_ranges
@@ -485,10 +486,12 @@ class _JobTicks:
         shard: tuple[int, int] = (0, 1),
         detail: str = "",
     ) -> Decision:
+        # After an outage, today's run takes the file, and must be able to repair the missed time.
+        dated_at = max(tick, self._lateness.now) if takes_next_file(self._job.spec) else tick
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
-            business_date=self._business_date(tick),
+            business_date=self._business_date(dated_at),
             due_at=due_at(self._job, tick),
             trigger=trigger,
             state=state,

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.jobs.file_pattern import has_date
-from croncord.domain.model import Job
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.domain.runs.gates import gates_of, may_be_for_the_past
@@ -68,9 +68,15 @@ def _with_ended_date(state: ClusterState, now: datetime) -> Iterator[Run]:
             yield run
 
 
+def takes_next_file(spec: JobSpec) -> bool:
+    """Whether the job's scheduled runs are for whichever file comes next, and not for a date."""
+    files = [it.file for it in spec.wait_for if it.file]
+    is_after_end = after_end_seconds(spec.schedule) is not None
+    return is_after_end and bool(files) and not any(map(has_date, files))
+
+
 def _takes_date_of_file(job: Job, run: Run, wait: Wait) -> bool:
-    """Whether the run is for whichever file comes next, and not for a date."""
-    if after_end_seconds(job.spec.schedule) is None:
+    if not takes_next_file(job.spec):
         return False
     if run.is_date_given or may_be_for_the_past(run) or wait.continues_work:
         return False
@@ -78,7 +84,7 @@ def _takes_date_of_file(job: Job, run: Run, wait: Wait) -> bool:
     has_own_date = run.business_date in (None, business_date(job.spec, run.nominal_time))
     if not (has_own_date or wait.date_ends_at or is_from_schedule(run)):
         return False
-    return bool(wait.missing_files) and not any(has_date(it.file) for it in job.spec.wait_for)
+    return bool(wait.missing_files)
 
 
 def _plan(
