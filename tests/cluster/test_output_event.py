@@ -33,6 +33,6 @@ def test_each_node_sends_its_masked_output_with_a_link(tmp_path):
 
         node.post("/api/v1/jobs", {"name": "external", "script": "true"})
         ping = node.post("/api/v1/jobs/external/addresses", {"name": "host", "purpose": "report"})
-        node.post(ping["url"].removeprefix(node.url), b"line\n" * 50)
+        assert node.call("POST", ping["url"].removeprefix(node.url), b"line\n" * 50).status == 200
         (message,) = wait_for(lambda: [it for *_, it in mail.mails if "external" in it["Subject"]])
         assert message.get_content().splitlines()[-51:] == ["Output:", *["line"] * 50]

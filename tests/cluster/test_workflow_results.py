@@ -98,8 +98,8 @@ def test_a_step_gets_true_inputs_also_on_rerun_or_does_not_start(user):
     assert user.seen("archive") == [f"/srv/shop/dump 1 true {first['nominal_time']}"] * 2
     user.cli("job run export --param SIZE=101 --wait-workflow", status=1)
     refused = user.runs("archive")[0]
-    assert (refused["reason"], len(user.seen("archive"))) == ("start_failed", 2)
-    assert "artifact" in refused["detail"]
+    assert (refused["reason"], len(user.seen("archive"))) == ("dependency_failed", 2)
+    assert user.runs("export")[0]["reason"] == "artifact_not_stored"
 
 
 def test_a_failure_on_some_nodes_is_a_failure(user):
