@@ -42,6 +42,8 @@ class Rule(Enum):
     RESULT_FAULTS = 8, "A lost artifact or an unfinished search fails a run with its own reason"
     # A worker's log cannot be read if all of its replicas were down or full.
     ADDED_REPLICAS = 8, "A member that stores a log for its replicas joins them"
+    # Such a script goes on after a failed command, and has the result of its last one.
+    STRICT_SCRIPTS = 8, "A script without a shebang stops at its first failed command"
     # It counts as a success: it closes failures and sends a recovery, unless its job is adopted.
     IDLE_RUNS = 8, "A run with nothing to do repairs nothing"
     # Without `notify.too_long_seconds`, nothing alerts until the queue is full.

@@ -27,6 +27,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.domain.runs.summary import RunSummary
 from croncord.domain.totals import Total, TotalsIndex, TotalsPage
+from croncord.text.crontab_line import CrontabLine
 
 # Logs and history
 
@@ -431,6 +432,10 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     is_local: bool = False
     """Set by `LocalRunner.launch_local`."""
     script: bytes
+    line: CrontabLine | None = None
+    """The crontab line that the script stores. It runs in the script's place."""
+    stops_at_failure: bool = True
+    """Whether a script without a shebang stops at its first failed command."""
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}
     """Additional environment variables, whose values are masked in the log."""

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.imported_lines import crontab_line
 from croncord.domain.model import JobSpec
 from croncord.errors import NotReady
 from croncord.operations.job_plans import ABOUT_SCRIPT
@@ -28,6 +29,7 @@ from croncord.service.jobs.script_check import (
     script_facts,
     variable_warnings,
 )
+from croncord.text.crontab_line import CrontabLine
 from croncord.text.script_text import normalize_script
 
 REQUEST_SECONDS: Final = 10.0
@@ -49,15 +51,16 @@ NOT_CHECKED: Final = (
 class Script(NamedTuple):
     text: str
     in_container: bool
+    line: CrontabLine | None = None
 
     @classmethod
     def of(cls, spec: JobSpec) -> "Script":
-        return cls(spec.script, bool(spec.container.image))
+        return cls(spec.script, bool(spec.container.image), crontab_line(spec))
 
     @property
     def key(self) -> bytes:
         data = self.text.encode(errors="surrogatepass")
-        return hashlib.sha256(data).digest() + bytes([self.in_container])
+        return hashlib.sha256(data).digest() + bytes([self.in_container, self.line is not None])
 
 
 class Verdict(NamedTuple):
@@ -95,7 +98,7 @@ class ScriptChecker:
             if (cached := self._cache.get(key)) and cached.expires_at > now:
                 found[key] = self._remember(key, cached)
                 continue
-            facts = script_facts(script.text, in_container=script.in_container)
+            facts = script_facts(script.text, in_container=script.in_container, line=script.line)
             if facts.language and self._check_syntax and script.text.strip():
                 found[key] = Verdict(tuple(facts.findings), "failed")
                 entry = _Unchecked(key, normalize_script(script.text), facts)

@@ -17,6 +17,8 @@ from croncord.text.ansi import readable
 ERROR_CHARACTERS: Final = 400
 ABOUT_SERVICE: Final = "systemd: "
 """Begins the lines in an adopted timer's log that are not the service's own."""
+STOPPED: Final = "a command exited with code"
+"""Follows the number of the line at which a script without a shebang has stopped."""
 _END_CHARACTERS: Final = 120
 """A long line keeps its end too, because wrapped errors end with their cause."""
 _COMPARED_CHARACTERS: Final = 100
@@ -47,6 +49,8 @@ _RUN_SCRIPT: Final = re.compile(
     r"(?<![\w.@+-])(?:/[\w.@+-]+){0,30}?/(?:croncord|(?:croncord-)?[0-9a-v]{24}\.\d[\w-]*)/script\b"
 )
 _SHELL_PREFIX: Final = re.compile(r"^(?:/\S+/)?script: (?=line \d+: )")
+_STOP: Final = re.compile(rf"script: (?P<place>line \d+: ){STOPPED} \d+$")
+_PLACE: Final = re.compile(r"^line \d+: +")
 _REPLACED: Final = re.compile(r"script|[\u2400-\u2421\ufffd]")
 """What `plain_line` may have put in place of other text."""
 _COLON_AT_END: Final = re.compile(r":\s*\n")
@@ -132,8 +136,28 @@ _CLOSING_WORD: Final = re.compile(
 
 def choose_error(lines: Sequence[LogLine]) -> str:
     """Return the error as one line of plain text; empty if the script printed no message."""
+    stops = [found for it in lines if STOPPED in it.text and (found := _STOP.search(it.text))]
+    if stops:
+        return _at_stop(choose_error([*filter(_may_explain_stop, lines)]), stops[-1])
     own = [it for it in lines if not _WRAPPER.match(it.text)]
     return _best_line(own) or _best_line([it for it in lines if _WRAPPER.match(it.text)])
+
+
+def _may_explain_stop(line: LogLine) -> bool:
+    """Leave out the progress that earlier commands have printed."""
+    if _STOP.search(line.text):
+        return False
+    lower = line.text[:ERROR_CHARACTERS].lower()
+    is_problem = _PROBLEM.search(lower) or _SYSTEM_ERROR.search(lower) or "error" in lower
+    return line.is_stderr or bool(is_problem)
+
+
+def _at_stop(cause: str, stop: re.Match[str]) -> str:
+    """Name the line at which the script has stopped, unless the shell's own message does."""
+    place = stop["place"]
+    if cause.startswith(place):
+        return cause
+    return shortened(f"{place}{cause}") if cause else stop[0].removeprefix("script: ")
 
 
 def _best_line(lines: Sequence[LogLine]) -> str:
@@ -165,7 +189,8 @@ def _best_line(lines: Sequence[LogLine]) -> str:
 
 def is_source_of(line: str, error: str) -> bool:
     """Return whether `choose_error` made the error from this log line."""
-    text = plain_line(line).lstrip(_INDENT)
+    text = _PLACE.sub("", plain_line(line)).lstrip(_INDENT)
+    error = _PLACE.sub("", error)
     if text.endswith(":") or len(text) > _COMPARED_CHARACTERS:
         return error.startswith(text[:_COMPARED_CHARACTERS])
     return bool(text) and text == error
@@ -173,7 +198,7 @@ def is_source_of(line: str, error: str) -> bool:
 
 def may_have_source(lines: str, error: str) -> bool:
     """Return False if `is_source_of` holds for none of these plain lines. Much faster than that."""
-    start = error[:_COMPARED_CHARACTERS]
+    start = _PLACE.sub("", error)[:_COMPARED_CHARACTERS]
     if _unchanged_part(start) in lines:
         return bool(error)
     return bool(_COLON_AT_END.search(lines)) and _unchanged_part(start.partition(":")[0]) in lines
@@ -192,7 +217,7 @@ def last_line(text: str) -> str:
 def plain_line(line: str) -> str:
     """Return a line as a terminal shows it, shortened, and without the script's temporary path."""
     text = shortened(readable(line).rstrip())
-    if "/script" in text:
+    if "/script" in text or text.startswith("script: "):
         text = _SHELL_PREFIX.sub("", _RUN_SCRIPT.sub("script", text))
     return text
 
@@ -205,6 +230,7 @@ def shortened(text: str) -> str:
 
 def names_a_cause(error: str) -> bool:
     """Return whether the error says more than that something failed."""
+    error = _PLACE.sub("", error)
     return not _is_closing(error.lower()) and not _SUMMARY.search(error)
 
 

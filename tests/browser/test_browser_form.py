@@ -182,6 +182,8 @@ async def test_a_long_script_is_written_without_waiting(desk_tab):
 
 async def test_a_window_that_gets_narrow_never_scrolls_sideways_for_the_scripts_colours(desk_tab):
     await desk_tab.go("/jobs/new")
+    await desk_tab.run("document.querySelector('textarea[name=script]').focus()")
+    await desk_tab.type("echo hi")
     await desk_tab.until("document.querySelector('.picture pre')")
     painted_when_wide = "document.querySelector('.picture').style.width = '3000px'"
     wider = "document.documentElement.scrollWidth > document.documentElement.clientWidth"

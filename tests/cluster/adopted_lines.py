@@ -122,7 +122,7 @@ LINES = {
     "no-channel": Line("/srv/bin/report", settings="MAILTO=sales@example.com", confirm="mail"),
     "broken": Line("/srv/bin/broken", result=FAILED),
     "broken-pipe": Line("/srv/bin/broken | gzip -n > ~~/empty.gz", result=FAILED),
-    "fallback": Line('/srv/bin/fail || echo "failed with $?"'),
+    "fallback": Line('/srv/bin/fail || echo "failed with $?"', result=FAILED),
     "sigpipe": Line("yes | head -1 > ~~/first"),
     # Pipes
     "magento": Line(f"/srv/bin/shop {MAGENTO} >> ~~/log"),
@@ -139,7 +139,7 @@ LINES = {
     "pipe-input": Line("/srv/bin/broken 2>&1 | tee ~~/log%it's%$input", result=FAILED),
     "pipe-guard": Line("cd /srv/app && [ -f app.log ] && /srv/bin/fail | cat", result=FAILED),
     "pipe-lock": Line(f"flock -n {HELD} {WORK} 2>&1 | tee ~~/log", result=NOTHING),
-    "pipe-chain": Line("/srv/bin/fail | gzip -n > ~~/empty.gz && touch ~~/next"),
+    "pipe-chain": Line("/srv/bin/fail | gzip -n > ~~/empty.gz && touch ~~/next", result=FAILED),
     "pipe-condition": Line("/srv/bin/report | grep -q late && echo found"),
     "pipe-server": Line("setsid /srv/bin/server | cat"),
     "pipe-counts-itself": Line("/srv/bin/alone 2>&1 | tee ~~/log"),

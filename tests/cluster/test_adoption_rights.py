@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from croncord.features.imports.crontab.origin import digest_of
+from croncord.domain.jobs.imported_lines import digest_of
 from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
 from tests.support.releases import release_at
 

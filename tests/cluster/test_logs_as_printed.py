@@ -114,9 +114,7 @@ def start_in_two_parts(fleet, directory):
     """Start a run that prints a part, waits at the returned gate, and prints the rest."""
     gate, hold = Gate(directory / "gate"), Gate(directory / "hold")
     files = f'cp {directory}/file "$CRONCORD_FILES" 2>/dev/null'
-    script = (
-        f"echo first; {gate.wait}; seq 50000; touch {directory}/printed; {hold.wait}; {files}; true"
-    )
+    script = f"echo first; {gate.wait}; seq 50000; touch {directory}/printed; {hold.wait}; {files} || true"
     run = fleet.start_run(directory.name, script)
     wait_for(lambda: log_of(fleet["n1"], run) == b"first\n", what="the first part")
     return fleet["n1"].get(f"{API}/runs/{run}"), gate, hold

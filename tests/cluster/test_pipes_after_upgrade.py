@@ -1,4 +1,4 @@
-"""A new job has the result of the work in its pipe, and a job of 0.6.0 keeps its script."""
+"""Lines that 0.6.0 has imported or adopted get the result of the work in their pipe."""
 
 import json
 import subprocess
@@ -64,7 +64,7 @@ class Shop:
         return {name for it in checks for name in it["message"].partition(":")[0].split(", ")}
 
 
-def test_only_new_jobs_get_the_result_of_the_work(tmp_path):
+def test_stored_jobs_get_the_result_of_the_work(tmp_path):
     shop = Shop(tmp_path)
     node, old_line, old = (
         shop.node,
@@ -77,24 +77,21 @@ def test_only_new_jobs_get_the_result_of_the_work(tmp_path):
     with shop.fleet:
         assert "Adopted 2 entries" in shop.cli("discover", "adopt", "--node", "n1", "--yes")
         shop.run_import(old_line)
-        scripts = {it: shop.job(it)["script"] for it in old}
         node.stop()
         node.release = None
         shop.fleet.start_cluster()
 
-        assert shop.named_by_doctor() == old
-        assert shop.results("copy-old-grep") == shop.results("shop-adopted-grep") == [1, 0]
-        assert "matches its entry" in shop.cli("discover", "update", "shop-adopted-grep", "--yes")
+        assert not shop.named_by_doctor()
+        assert shop.results("copy-old-grep") == shop.results("shop-adopted-grep") == [0, 255]
         assert not node.get("/api/v1/problems?kind=adoption")["items"]
-        assert "keeps its script from an earlier release" in shop.run_import(old_line)
 
-        mended = node.change("PATCH", "/api/v1/jobs/shop-edited-grep", {"script": "true\n"})
-        scripts["shop-edited-grep"] = mended["script"]
+        node.change("PATCH", "/api/v1/jobs/shop-edited-grep", {"script": "true\n"})
         shop.crontab.write_text(shop.crontab.read_text().replace("0 3 29", "5 3 29"))
         updated = shop.cli("discover", "update", "shop-adopted-grep", "shop-edited-grep", "--yes")
-        assert ("Updated 2 jobs" in updated, "its pipe" in updated) == (True, False), updated
+        assert "Updated 2 jobs" in updated, updated
         shop.run_import(old_line.replace("0 3 29", "5 3 29") + shop.line("new"))
-        assert {it: shop.job(it)["script"] for it in old} == scripts
+        assert shop.job("shop-edited-grep")["script"] == "true\n"
+        assert shop.job("copy-old-grep")["script"] == "#!/bin/sh\n" + old_line.partition("root ")[2]
         assert {shop.job(it)["schedule"] for it in old} == {"5 3 29 2 *"}
         assert shop.results("copy-new-grep") == [0, 255]
 
@@ -102,7 +99,5 @@ def test_only_new_jobs_get_the_result_of_the_work(tmp_path):
         assert "Released 2 entries" in released, released
         assert shop.crontab.read_text() == original.replace("0 3 29", "5 3 29")
 
-        adopted = shop.cli("discover", "adopt", "--node", "n1", "--yes")
-        assert "not the last program of its pipe" in adopted, adopted
+        shop.cli("discover", "adopt", "--node", "n1", "--yes")
         assert shop.results("shop-adopted-grep") == [0, 255]
-        assert shop.named_by_doctor() == {"copy-old-grep"}

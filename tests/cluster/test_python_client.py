@@ -138,7 +138,7 @@ def test_run_methods_and_status(client):
 
 
 def test_wait_returns_the_last_attempt_on_the_node_that_failed(client):
-    script = 'echo "attempt $CRONCORD_ATTEMPT"; [ "$CRONCORD_NODE" != n3 ]'
+    script = 'echo "attempt $CRONCORD_ATTEMPT"; [ "$CRONCORD_NODE" != n3 ] || exit 1'
     retries = {"count": 1, "delay_seconds": 1}
     client.jobs.put(
         {"name": "all", "script": script, "target": {"every_node": True}, "retries": retries}

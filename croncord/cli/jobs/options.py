@@ -76,7 +76,11 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
         help="shell command line to run; in a container, the program and its arguments, "
         "without a shell",
     )
-    common.add_argument("--script", metavar="FILE|-", help="script file, or - for standard input")
+    common.add_argument(
+        "--script",
+        metavar="FILE|-",
+        help="script file, or - for standard input; without a #! line, it stops at its first failed command",
+    )
     fields = {field.name: field for field in _FIELDS}
     for name in _COMMON:
         _add_option(common, fields.pop(name), new=new)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import asdict, replace
 
 from croncord.domain.delegation import cluster_fields
+from croncord.domain.jobs.imported_lines import digest_of, recorded_lines
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, Origin, Target
 from croncord.errors import Conflict
@@ -16,21 +17,18 @@ from croncord.features.discovery.changes.comparison import (
     is_translated,
 )
 from croncord.features.discovery.messages import (
-    EARLIER_SCRIPT,
-    EARLIER_SCRIPT_OF_IMPORT,
-    SCRIPT_OF_IMPORT,
     TRANSLATED,
     Draft,
     Entry,
 )
-from croncord.features.imports.crontab.command import TAKES_WORK_RESULT
-from croncord.features.imports.crontab.origin import digest_of, field_digests
+from croncord.features.imports.crontab.origin import field_digests
 from croncord.features.imports.crontab.pam.settings import copied_variables, with_limits
 from croncord.features.imports.source_job import NAME_MAX, plain_name
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
 from croncord.state.adoptions.table import ADOPTIONS, Baseline
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
+from croncord.text.crontab_line import line_in
 
 _FROM_HOST: Final[tuple[str, ...]] = (
     *("script", "schedule", "description", "timezone", "dst", "jitter_seconds", "user"),
@@ -105,16 +103,16 @@ def free_name(
 def has_same_command(job: Job, wanted: JobSpec) -> bool:
     """Whether an imported job came from this entry before the entry's schedule was changed."""
     digests = field_digests(wanted, ("script", "user"))
-    names = (SCRIPT_OF_IMPORT, EARLIER_SCRIPT, EARLIER_SCRIPT_OF_IMPORT)
-    scripts = {digests["script"], *(wanted.origin.imported.get(it, "") for it in names)}
     imported = job.spec.origin.imported
-    return imported.get("user") == digests["user"] and imported.get("script") in scripts
+    if imported.get("user") != digests["user"]:
+        return False
+    return imported.get("script") == digests["script"] or _records_line(job.spec, wanted)
 
 
-def _has_earlier_script(now: JobSpec, wanted: JobSpec) -> bool:
-    """Whether the command and its user are the same, and only this release converts it differently."""
-    earlier = wanted.origin.imported.get(EARLIER_SCRIPT, "")
-    return now.origin.imported.get("script") == earlier and now.user == wanted.user
+def _records_line(spec: JobSpec, wanted: JobSpec) -> bool:
+    """Whether the job came from the same command, although it stores that in another form."""
+    line = line_in(wanted.script)
+    return line is not None and line in recorded_lines(spec, line.shell)
 
 
 def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -> ExistingJob:
@@ -125,9 +123,6 @@ def for_existing(state: ClusterState, job: Job, wanted: JobSpec, entry: Entry) -
         return ExistingJob(now, [], differing(now, wanted, _OF_ENTRY), [])
     held_fields = _held_fields(now, wanted, entry)
     fields = [name for name in _FROM_HOST if name not in held_fields]
-    adoption = ADOPTIONS.of(state).get(job.id)
-    if adoption and adoption.is_owned and _has_earlier_script(now, wanted):
-        fields = [name for name in fields if name not in ("script", "exit_codes")]
     spec = _followed(state, job, wanted, entry, fields)
     changed = differing(now, spec)
     kept = differing(spec, wanted, (it for it in _FROM_HOST if is_edited(now, it)))
@@ -190,17 +185,12 @@ def _followed(
     return spec
 
 
-def notes_about(spec: JobSpec, draft: Draft, notes: Iterable[str]) -> list[str]:
-    """Leave out the note on the draft's script if the job keeps another."""
-    return [it for it in notes if it != TAKES_WORK_RESULT or spec.script == draft.spec.script]
-
-
 def overridden_edits(before: JobSpec, after: JobSpec, wanted: JobSpec) -> list[str]:
     """Return the fields that have changed on the host, but in which an edit prevails."""
     digests = field_digests(wanted, differing(after, wanted, _OF_ENTRY))
     if wanted.environment.items() <= after.environment.items():
         digests.pop("environment", None)
-    if _has_earlier_script(before, wanted):
+    if _records_line(before, wanted):
         digests.pop("script", None)
     return [name for name, it in digests.items() if before.origin.imported.get(name) != it]
 

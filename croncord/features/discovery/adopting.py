@@ -146,7 +146,6 @@ class AdoptionPlan:
         else:
             spec = self._reuse(job, spec, owned.entry, item)
             taken.add(job.id)
-            item.notes = adopted_jobs.notes_about(spec, draft, item.notes)
         item.job = spec.name
         if after_end_delay(spec):
             raise Conflict("a job with an @after-end schedule has no fixed times to hand over")

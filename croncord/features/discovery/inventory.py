@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Final, Literal, NamedTuple
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.node_model import Node
 from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.changes.comparison import alert_text
@@ -19,7 +20,6 @@ from croncord.features.discovery.ownership import (
     adoptions_by_node,
     pair,
 )
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.service import Services
 from croncord.state.adoptions.table import Adoption, scheduler_of
 from croncord.state.state import ClusterState

@@ -14,11 +14,6 @@ from croncord.state.adoptions.table import AdoptedEntry
 ENTRIES_MAX: Final = 2000
 TEXT_MAX: Final = 1000
 LAPSES_MAX: Final = 5
-SCRIPT_OF_IMPORT: Final = "script_of_import"
-"""In a draft's `origin.imported`: the digest of the script that an import gives the same line."""
-EARLIER_SCRIPT: Final = "earlier_script"
-EARLIER_SCRIPT_OF_IMPORT: Final = "earlier_script_of_import"
-"""Likewise: the scripts that a stored job of the line can have instead, where they differ."""
 TRANSLATED: Final[tuple[str, ...]] = (
     *("script", "user", "environment", "working_directory"),
     *("limits", "umask", "nice", "ionice", "exit_codes"),

@@ -5,11 +5,12 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import NamedTuple
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import Job
 from croncord.features.discovery.changes.authors import Authors
 from croncord.features.discovery.changes.comparison import HostChanges
 from croncord.features.discovery.messages import Entry, Inventory, returned_entries
-from croncord.features.imports.crontab.origin import digest_of, imported_from
+from croncord.features.imports.crontab.origin import imported_from
 from croncord.state.adoptions.table import ADOPTIONS, AdoptedEntry, Adoption, scheduler_of
 from croncord.state.state import ClusterState
 

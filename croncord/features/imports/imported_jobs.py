@@ -19,6 +19,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from croncord.domain.jobs.container_rules import has_image
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec, script_sha256
@@ -26,7 +27,6 @@ from croncord.errors import Invalid
 from croncord.features.imports.container_commands import CONTAINER_NOTE, container_notes
 from croncord.features.imports.crontab.origin import (
     ExistingJob,
-    digest_of,
     import_refusal,
     is_imported,
     name_conflict,

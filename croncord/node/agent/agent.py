@@ -38,6 +38,7 @@ from croncord.node.agent.result_queue import (
     is_restarted_at_boot,
     result_of,
     unstarted,
+    with_idle_line,
 )
 from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
 from croncord.node.autonomous.local_jobs import LocalJobs
@@ -662,13 +663,14 @@ class Agent:
         end = await self._runner.wait(key)
         state = self._replica.state
         run = state.open_runs.get(key.run_id)
-        return result_of(
+        result = result_of(
             end,
             ahead=self._clock_offset(end, run),
             vault=self._vault,
             sealed_for=audience(state, state.run(key.run_id)),
             restarts=is_restarted_at_boot(state, run),
         )
+        return with_idle_line(state, result)
 
     def _clock_offset(self, end: ProcessEnd, run: Run | None) -> timedelta:
         """Return what to subtract from the attempt's times to get those of the leader's clock."""

@@ -10,6 +10,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.imported_lines import crontab_line
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.gates import is_for_boot_or_join
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -21,6 +22,7 @@ from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import FinishRuns, RunResult, exit_codes_of
 from croncord.state.state import ClusterState
+from croncord.text.exit_status.guards import NOTHING_TO_DO
 
 DETAIL_CHARACTERS: Final = 1000
 
@@ -84,6 +86,17 @@ def result_of(
         fault=end.fault,
         execution=end.execution,
     )
+
+
+def with_idle_line(state: ClusterState, result: RunResult) -> RunResult:
+    """Give a crontab line that a guard or a lock has stopped the result "nothing to do"."""
+    run = state.run(result.run_id)
+    if run is None or result.exit_code != NOTHING_TO_DO or result.reason is not None:
+        return result
+    job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
+    if job is None or crontab_line(job.spec) is None:
+        return result
+    return msgspec.structs.replace(result, state=RunState.SUCCEEDED, reason=Reason.NOTHING_TO_DO)
 
 
 def is_restarted_at_boot(state: ClusterState, run: Run | None) -> bool:

@@ -11,6 +11,8 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.imported_lines import crontab_line
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -23,6 +25,7 @@ from croncord.node.pace import FifoThrottle
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
+from croncord.state.state import ClusterState
 
 LATE_SECONDS: Final = 5.0
 """A start that is later than this, e.g. after a suspend or restart, is first confirmed with the
@@ -157,7 +160,7 @@ class Starter:
             detail = "the run was killed before the script started"
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
         request = msgspec.structs.replace(
-            launch_request(run, job, self._name, inputs),
+            launch_request(self._replica.state, run, job, self._name, inputs),
             secrets=self._inputs.secrets(run, job.spec, inputs),
             not_before=self._instant_of(run),
         )
@@ -246,13 +249,17 @@ def head_start_seconds(run: Run) -> float:
     return BURST_HEAD_START_SECONDS if is_in_burst else HEAD_START_SECONDS
 
 
-def launch_request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
+def launch_request(
+    state: ClusterState, run: Run, job: Job, node: str, inputs: Inputs
+) -> LaunchRequest:
     spec = job.spec
     return LaunchRequest(
         key=LogKey(run.id, run.attempt),
         job_id="" if run.backfill else job.id,
         files_bytes=spec.limits.files_bytes,
         script=spec.script.encode(errors="surrogateescape"),
+        line=crontab_line(spec),
+        stops_at_failure=state.has(Rule.STRICT_SCRIPTS),
         environment=attempt_environment(run, job, node, inputs),
         private_environment=inputs.private_environment,
         masked=inputs.masked,

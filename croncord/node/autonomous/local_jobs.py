@@ -78,6 +78,7 @@ class LocalJobs:
             host,
             self._journal,
             name=name,
+            replica=replica,
             clock=clock,
             wakeup=self._wakeup,
             background=self._background,

@@ -28,6 +28,7 @@ from croncord.node.autonomous.ports import LocalHost
 from croncord.node.autonomous.reporter import LOOK_SECONDS, wait_for
 from croncord.node.task_set import TaskSet
 from croncord.protocol.ports import LaunchRequest
+from croncord.state.port import ReplicatedState
 
 log = logging.getLogger(__name__)
 
@@ -53,6 +54,7 @@ class LocalStarts:
         journal: Journal,
         *,
         name: str,
+        replica: ReplicatedState,
         clock: Clock,
         wakeup: asyncio.Event,
         background: TaskSet,
@@ -60,6 +62,7 @@ class LocalStarts:
         self._host = host
         self._journal = journal
         self._name = name
+        self._replica = replica
         self._clock = clock
         self._wakeup = wakeup
         self._background = background
@@ -181,7 +184,9 @@ class LocalStarts:
         if not last.has_started:
             return []
         request = replace(
-            launch_request(self._run_of(local, job, last), job, self._name, Inputs()),
+            launch_request(
+                self._replica.state, self._run_of(local, job, last), job, self._name, Inputs()
+            ),
             not_before=facts.monotonic + (last.at - facts.now).total_seconds(),
         )
         return [(local, last, request)]

@@ -158,7 +158,7 @@ class ContainerExecutor:
     def _draw_up(self, request: LaunchRequest, now_ms: int) -> _Prepared:
         account = _job_account(request)
         owner = launch_spec.find_account("")
-        script = prepare_script(request.script, "/bin/sh")
+        script = prepare_script(request)
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
         files = launch_spec.named_files(request)
         mounts = [
@@ -168,7 +168,7 @@ class ContainerExecutor:
         writable = [mount for mount in mounts if not mount.is_read_only]
         own_command = request.container.command
         if request.script and not own_command:
-            own_command = (*script.command, f"{MOUNT_POINT}/{rundir.SCRIPT}")
+            own_command = script.arguments(f"{MOUNT_POINT}/{rundir.SCRIPT}")
         command = own_command or request.container.args
         paths = {variable: f"{MOUNT_POINT}/{path}" for variable, path in files.items()}
         arguments = partial(create_arguments, self._settings, request, account, mounts, command)

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.process.job_home import JobHome
-from croncord.node.process.script import PreparedScript, prepare_script
+from croncord.node.process.script import prepare_script
 from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
@@ -33,7 +33,6 @@ from croncord.protocol.ports import LaunchRequest, LogKey
 _FALLBACK_HOME: Final = "/"
 _FALLBACK_SHELL: Final = "/bin/sh"
 _CRONS_DIRECTORY: Final = Path("/var/spool/cron")
-_ARGUMENT_BYTES_MAX: Final = 100_000
 _RUN_SERVICE: Final = {
     "CRONCORD_PYTHON": sys.executable,
     "CRONCORD_RUN_SERVICE": str(Path(__file__).parents[1] / "host/systemd_service.py"),
@@ -157,7 +156,7 @@ def draw_up(
         )
     account = job_account(request.user, needs_own_user=request.needs_own_user)
     account = account._replace(home=job_home.prepare(account.home, account.uid, account.gid))
-    prepared = prepare_script(request.script)
+    prepared = prepare_script(request)
     name = directory_name(request.key)
     directory = f"{runs}/{name}"
     homes = _homes(runs, directory, account, request)
@@ -168,7 +167,7 @@ def draw_up(
         environment |= _RUN_SERVICE
     home = environment["HOME"]
     order: Order = common_fields(request, prepared_ms) | {
-        "argv": [*prepared.command, script],
+        "argv": list(prepared.arguments(script)),
         "script": script,
         "script_sha256": prepared.sha256,
         "environment": environment,
@@ -188,11 +187,11 @@ def draw_up(
         "oom_kills": groups.memory.oom_kills(),
     }
     if request.run_like:
-        _start_like_cron(order, request.run_like, account, prepared)
+        _start_like_cron(order, request.run_like, account)
     return Draft(directory, order, request, account, prepared.content, homes)
 
 
-def _start_like_cron(order: Order, kind: str, account: Account, script: PreparedScript) -> None:
+def _start_like_cron(order: Order, kind: str, account: Account) -> None:
     order["run_like"] = kind
     order["uid"] = account.uid  # cron sets root's groups too
     order["groups"] = os.getgrouplist(account.name, account.gid)
@@ -200,12 +199,6 @@ def _start_like_cron(order: Order, kind: str, account: Account, script: Prepared
         order["directory_is_wanted"] = True  # cronie runs nothing without the home directory
     elif _CRONS_DIRECTORY.is_dir():
         order["fallback_directory"] = str(_CRONS_DIRECTORY)
-    # Commands that search the process list, such as `pgrep -f`, depend on seeing their own line there.
-    # A script with one line after `#!` and the job's SHELL is therefore started with `-c`.
-    shell = order["environment"]["SHELL"]
-    first, _, line = script.content.removesuffix(b"\n").partition(b"\n")
-    if first == f"#!{shell}".encode() and b"\n" not in line and len(line) < _ARGUMENT_BYTES_MAX:
-        order["argv"] = [shell, "-c", line.decode(errors="surrogateescape")]
 
 
 def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:

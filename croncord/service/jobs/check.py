@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.container_rules import has_image, with_placeholder_script
+from croncord.domain.jobs.imported_lines import crontab_line
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.errors import (
@@ -252,7 +253,7 @@ class JobCheck:
             next=[],
             description="",
             notes=[],
-            script=await self._script(caller, fields),
+            script=await self._script(caller, fields, spec),
             matching_nodes=[],
             placement="",
             node_warnings=[],
@@ -327,11 +328,12 @@ class JobCheck:
             )
         return report
 
-    async def _script(self, caller: Caller, fields: Json) -> ops.ScriptReport:
+    async def _script(self, caller: Caller, fields: Json, spec: JobSpec | None) -> ops.ScriptReport:
         script = fields.get("script")
         text = script if isinstance(script, str) else ""
         facts = script_facts(text, in_container=has_image(fields))
-        [verdict] = await self._scripts.verdicts(caller.name, [Script(text, has_image(fields))])
+        checked = Script(text, has_image(fields), crontab_line(spec) if spec else None)
+        [verdict] = await self._scripts.verdicts(caller.name, [checked])
         findings = (*facts.notes, *verdict.findings)
         return ops.ScriptReport.of(
             facts,

@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from typing import Final, Literal, NamedTuple
 
 from croncord.domain.jobs.field_table import LOG_TEXTS
+from croncord.domain.jobs.imported_lines import crontab_line
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Execution
 from croncord.operations.job_plans import ABOUT_VARIABLE
 from croncord.protocol.script_syntax import Finding, Language
-from croncord.text.exit_status.pipes import HiddenFailure, hidden_failure
+from croncord.text.crontab_line import CrontabLine
+from croncord.text.exit_status.pipes import HiddenFailure, hidden_failure, hidden_in_quotes
+from croncord.text.exit_status.work_result import is_readable
 from croncord.text.script_text import normalization_notes, normalize_script
 from croncord.text.shell_lines import LAST_COMMAND, SHELLS, leading_lines, statements
 from croncord.text.shell_parser import parse
@@ -69,11 +72,13 @@ class ScriptFacts(NamedTuple):
     """The reasons why the script cannot work."""
 
 
-def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
+def script_facts(
+    text: str, *, in_container: bool = False, line: CrontabLine | None = None
+) -> ScriptFacts:
     """Check a script as it was submitted, before normalization.
 
     The syntax of a shell script for a container is checked with bash; that of Python in a container is
-    not checked.
+    not checked. `line` is the crontab line that the script stores.
     """
     script = normalize_script(text)
     first = script.partition("\n")[0]
@@ -84,26 +89,26 @@ def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     language = _language(interpreter)
     # In a script for the wrong interpreter, syntax errors would hide the cause.
     if language and (later := _later_shebang(script)):
-        line, wanted = later
+        number, wanted = later
         if not has_shebang:
             message = (
                 "the shebang (`#!`) is ignored because it is not at the very start of the script, "
                 f"so {interpreter} runs it. Remove the text before it"
             )
-            findings.append((line, message))
+            findings.append((number, message))
         if not _can_run(language, _language(wanted)):
             if has_shebang:
                 message = (
                     f"this second shebang (`#!`) is ignored, so {interpreter[:100]} runs the "
                     f"script. To use {wanted[:100]}, remove the lines above it"
                 )
-                findings.append((line, message))
+                findings.append((number, message))
             language = None
     elif not has_shebang and (other := other_language(script, interpreter, lines=1)):
         findings.append(other)
         language = None
     is_misread = language is None and _language(interpreter) is not None
-    if not is_misread and (hidden := _hidden_failure(script, interpreter)):
+    if not is_misread and (hidden := _hidden_failure(script, line)):
         findings.append((hidden.line, f"{hidden.cause}. {hidden.advice}"))
     if in_container and language:
         # The image's sh may be bash, and its Python may have any version.
@@ -127,8 +132,7 @@ def false_success_causes(spec: JobSpec) -> Iterator[tuple[str, str]]:
             "the script sends the text `${NAME}` in its URL or body, not the variable's value",
             "Write the script again with Call a URL in the job form.",
         )
-    interpreter = _interpreter(script, in_container=bool(spec.container.image))
-    if hidden := _hidden_failure(script, interpreter):
+    if hidden := _hidden_failure(script, crontab_line(spec)):
         yield hidden.cause, f"{hidden.advice}."
 
 
@@ -174,8 +178,12 @@ def _later_shebang(script: str) -> tuple[int, str] | None:
     return found
 
 
-def _hidden_failure(script: str, interpreter: str) -> HiddenFailure | None:
-    shell = _program(interpreter)
+def _hidden_failure(script: str, line: CrontabLine | None) -> HiddenFailure | None:
+    if not script.startswith("#!"):
+        return None
+    if line and is_readable(line.command, line.shell):
+        return hidden_in_quotes(line.command)
+    shell = _program(_interpreter(script, in_container=False))
     if shell not in SHELLS:
         return None
     return hidden_failure(script, has_pipefail=shell not in ("sh", "dash"))
@@ -238,7 +246,7 @@ def log_text_warnings(spec: JobSpec) -> Iterator[str]:
     if _redirects_messages(spec.script):
         yield (
             f"The script redirects its output, so {' and '.join(names)} cannot find a text in it. "
-            "Remove the redirection, or end the command with `2>&1 | tee -a FILE` and use `set -o pipefail`."
+            "Remove the redirection, or end the command with `2>&1 | tee -a FILE`."
         )
 
 

@@ -3,12 +3,14 @@
 from itertools import dropwhile
 from typing import Final
 
+from croncord.domain.jobs.imported_lines import own_script
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import Notification
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
-from croncord.text.exit_status.guards import false_codes, is_setup
+from croncord.text.exit_status.guards import false_codes
+from croncord.text.exit_status.programs import is_setup
 from croncord.text.shell_parser import Pipeline, parse
 
 OWN_CHECK: Final = (
@@ -45,7 +47,7 @@ def _hint_for_version(state: ClusterState, job_id: str, version: int) -> str:
 
 def _begins_with_check(spec: JobSpec) -> bool:
     """Whether the script is one line, such as `cd /srv && has-new-mail && process`."""
-    lines = (it.strip() for it in spec.script.split("\n"))
+    lines = (it.strip() for it in own_script(spec).split("\n"))
     code = [it for it in lines if it and not it.startswith("#")]
     if len(code) != 1:
         return False
@@ -56,5 +58,7 @@ def _begins_with_check(spec: JobSpec) -> bool:
         return is_known_guard or all(map(is_setup, pipeline.commands))
 
     rest = [*dropwhile(is_preparation, parse(code[0], is_bash=True))]
+    if len(rest) < 2 or false_codes(rest[1]):  # in `work && test -s FILE`, the check comes second
+        return False
     # In `check && work; report`, the exit code is that of `report`.
-    return len(rest) > 1 and all(it.then == "&&" for it in rest[:-1])
+    return all(it.then == "&&" for it in rest[:-1])

@@ -1,5 +1,6 @@
-"""Whether the exit status of shell code is the result of its work, for import, adoption and saving.
+"""Makes the exit status of shell code the result of its work.
 
-`guards` finds the conditions and locks that let a line do nothing. `pipes` finds the pipes that hide
-a failure, and `work_result` rewrites a line so that its pipe reports it.
+A node applies `strict_script` to a script without a shebang, and `work_result` to a crontab line,
+when it starts a run. A script with a shebang is the user's choice, and `pipes` only warns about it.
+All three know programs from `programs` and `guards`.
 """

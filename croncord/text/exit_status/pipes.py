@@ -1,33 +1,23 @@
-"""Finds the pipes that hide a failure, because their work is not their last program.
-
-Every program is work, except the standard tools that only print, select or count.
-"""
+"""Finds the pipes that hide a failure in a script with a shebang, for a warning."""
 
 import re
 import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
-from itertools import dropwhile
 from typing import Final, NamedTuple
 
-from croncord.text.exit_status.guards import QUERIES, WRAPPER_ARGUMENT, is_chain, is_setup
-from croncord.text.shell_lines import statements
-from croncord.text.shell_parser import Command, Pipeline, parse, program_name
-
-_NO_WORK: Final = re.compile(
-    r"(?:printf|yes|true|:|seq|test|\[\[?|read|env|printenv|id|whoami|uname|uptime|free|top|who|w"
-    r"|last|ls|lsof|du|dmesg|journalctl|crontab -l|systemctl (?:status|is-\S+|list-\S+|--failed)"
-    r"|z?cat|tac|head|tail|sort|uniq|shuf|cut|tr|wc|column|[gm]?awk|sed|diff|cmp)(?: .*)?"
-    r"|find(?!.* -(?:delete|exec)).*"
+from croncord.text.exit_status import programs
+from croncord.text.exit_status.programs import (
+    PASSES_MESSAGES,
+    is_chain,
+    is_grep,
+    is_work,
+    reads_file,
+    unwrapped,
 )
-_PASSES_MESSAGES: Final = ("tee", "logger", "systemd-cat", "ts", "mail", "mailx", "sendmail")
-_INPUT: Final = re.compile(r"z?cat .+")
-_SEARCH: Final = re.compile(r"(?:[bx]?z)?[ef]?grep")
-_QUIET_OPTION: Final = re.compile(r"-[a-zA-Z]*q[a-zA-Z]*|--(?:quiet|silent)")
-_COUNT_OPTION: Final = re.compile(r"-[a-zA-Z]*c[a-zA-Z]*|--count")
-_KEEPS_STATUS: Final = ("stdbuf", "nice", "ionice", "env", "timeout", "nohup")
-_INVERTS: Final = re.compile(r"-[a-zA-Z]*v[a-zA-Z]*|--invert-match")
+from croncord.text.shell_lines import statements
+from croncord.text.shell_parser import Command, Pipeline, all_commands, inner_code, parse
+
 _STOPS_READING: Final = re.compile(
     r"(?:head|read|cmp)(?: .*)?|dd .*\bcount=.*|sed .*(?<![a-zA-Z])q\b.*|[gm]?awk .*\bexit\b.*"
     r"|z?[ef]?grep (?:.* )?(?:-[a-zA-Z]*[qmlL]|--(?:quiet|silent|max-count|files-with)).*"
@@ -37,7 +27,7 @@ _RUNS_CODE: Final = re.compile(
 )
 _CHECKS_PIPES: Final = re.compile(r"pipefail|PIPESTATUS|pipestatus")
 _BEGINS_WITH_PIPEFAIL: Final = re.compile(r"(?:#[^\n]*+\n|\n|(?!))*+set [-\w ]*pipefail")
-EXITS_ON_ERROR: Final = re.compile(r"\bset(?: [-+]\w+)* -[a-z]*e|\berrexit\b")
+_EXITS_ON_ERROR: Final = re.compile(r"\bset(?: [-+]\w+)* -[a-z]*e|\berrexit\b")
 _SHEBANG_OPTION_E: Final = re.compile(r"#!.* -[a-z]*e")
 _PASSES_STATUS_ON: Final = re.compile(r"fi|done|exit")
 _NAME_MAX: Final = 40
@@ -49,8 +39,6 @@ class Use(NamedTuple):
 
     is_checked: bool
     """It decides the result, or what runs next."""
-    is_result: bool = False
-    """Nothing runs after it in the line's own shell."""
     is_quoted: bool = False
     """It is in the code of `sh -c`, which the script's options do not reach."""
 
@@ -69,12 +57,12 @@ class Pipe(NamedTuple):
     def is_cut_short(self) -> bool:
         """Whether a reader such as `head` can close the pipe. Python then exits as after a crash."""
         readers = self.pipeline.commands[self.work + 1 :]
-        return any(_STOPS_READING.fullmatch(_unwrapped(it).text) for it in readers)
+        return any(_STOPS_READING.fullmatch(unwrapped(it).text) for it in readers)
 
     @property
     def is_worth_warning(self) -> bool:
         """In `cat FILE | work`, a missing file matters only if the empty result replaces another."""
-        return any(map(_is_work, self.pipeline.commands[:-1])) or _overwrites_file(self.last)
+        return any(map(is_work, self.pipeline.commands[:-1])) or _overwrites_file(self.last)
 
 
 class HiddenFailure(NamedTuple):
@@ -100,7 +88,7 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
     code = "\n".join([shebang, *(text for _, text in found)])
     if _CHECKS_PIPES.search(code):
         return None
-    stops = bool(EXITS_ON_ERROR.search(code) or _SHEBANG_OPTION_E.match(shebang))
+    stops = bool(_EXITS_ON_ERROR.search(code) or _SHEBANG_OPTION_E.match(shebang))
     for index, (number, text) in enumerate(found):
         if "|" not in text:
             continue
@@ -108,10 +96,22 @@ def hidden_failure(script: str, *, has_pipefail: bool) -> HiddenFailure | None:
         following = next(later, None)
         use = Use(is_checked=following is None or "$?" in following)
         pipelines = parse(text.replace("\n", " "), is_bash=True)
-        for pipe in hiding_pipes(pipelines, use, exits_on_error=stops):
+        for pipe in _hiding_pipes(pipelines, use, exits_on_error=stops):
             if pipe.is_worth_warning:
                 line = number + text.count("\n", 0, 0 if pipe.use.is_quoted else pipe.last.start)
                 return HiddenFailure(line, _cause(pipe), _advice(pipe, has_pipefail=has_pipefail))
+    return None
+
+
+def hidden_in_quotes(line: str) -> HiddenFailure | None:
+    """Return a pipe that the conversion of a crontab line cannot reach, as in `su -c "a | b"`."""
+    if _CHECKS_PIPES.search(line):
+        return None
+    for command in all_commands(parse(line, is_bash=True)):
+        if command.parts or inner_code(command):
+            continue
+        for pipe in _pipes_within(command, Use(is_checked=True), exits_on_error=False):
+            return HiddenFailure(2, _cause(pipe), _advice(pipe, has_pipefail=False))
     return None
 
 
@@ -121,14 +121,14 @@ def _may_have_pipe(script: str) -> bool:
 
 
 def _cause(pipe: Pipe) -> str:
-    name = _unwrapped(pipe.last).program.rpartition("/")[2][:_NAME_MAX]
-    if is_check(pipe.last):
+    name = unwrapped(pipe.last).program.rpartition("/")[2][:_NAME_MAX]
+    if _is_check(pipe.last):
         return f"the run fails if `| {name}` finds nothing, and ignores the command before it"
     return f"if the command before `| {name}` fails, the run can still succeed"
 
 
 def _advice(pipe: Pipe, *, has_pipefail: bool) -> str:
-    if is_check(pipe.last):
+    if _is_check(pipe.last):
         return f"{_TO_FILE}, and search that in an `if`"
     if pipe.is_cut_short:  # with pipefail, a healthy run would fail
         return _TO_FILE
@@ -144,7 +144,7 @@ def _advice(pipe: Pipe, *, has_pipefail: bool) -> str:
     return advice
 
 
-def hiding_pipes(
+def _hiding_pipes(
     pipelines: Sequence[Pipeline], use: Use, *, exits_on_error: bool
 ) -> Iterator[Pipe]:
     """Yield the pipes of a list, and of the blocks in it, that hide a failure which matters."""
@@ -158,9 +158,8 @@ def hiding_pipes(
         work = _first_work(it)
         if work is not None and _hides_failure(rest, own, is_last_list=use.is_checked):
             yield Pipe(it, work, own)
-        inner = own._replace(is_result=own.is_result and len(it.commands) == 1)
         for command in it.commands:
-            yield from _pipes_within(command, inner, exits_on_error=exits_on_error)
+            yield from _pipes_within(command, own, exits_on_error=exits_on_error)
 
 
 def _use_before(pipeline: Pipeline, following: Pipeline, of_list: Use) -> Use:
@@ -174,84 +173,44 @@ def _hides_failure(rest: Sequence[Pipeline], use: Use, *, is_last_list: bool) ->
     """Judge the first pipeline, whose work is not its last program."""
     pipeline = rest[0]
     last = rest[0].commands[-1]
-    if is_check(last):
+    if _is_check(last):
         # `work | grep -q OK` asks for grep's result, but `… | grep -q ERROR && alert` does not.
         return is_last_list and len(rest) > 1 and is_chain(rest, "&&")
     if pipeline.then == "||" and rest[1].commands[0].text in ("true", ":"):
         return is_grep(last)  # there, it is meant only for grep's empty result
-    if is_last_list and any(map(_is_work, pipeline.commands[:-1])):  # as in `work | tee LOG; next`
+    if is_last_list and any(map(is_work, pipeline.commands[:-1])):  # as in `work | tee LOG; next`
         return True
     return use.is_checked or _overwrites_file(last) or _processes_data(last)
 
 
 def _pipes_within(command: Command, use: Use, *, exits_on_error: bool) -> Iterator[Pipe]:
-    if command.program in ("for", "while", "until"):
-        use = use._replace(is_result=False)
-    for body in bodies(command):
-        yield from hiding_pipes(body, use, exits_on_error=exits_on_error)
+    for body in command.bodies:
+        yield from _hiding_pipes(body, use, exits_on_error=exits_on_error)
     if _RUNS_CODE.search(command.text):
         with suppress(ValueError):  # quotes within `$( )` can confuse shlex
             code = parse(shlex.split(command.words[-1])[0], is_bash=True)
-            yield from hiding_pipes(code, Use(use.is_checked, is_quoted=True), exits_on_error=False)
-
-
-def bodies(block: Command) -> list[list[Pipeline]]:
-    """Return the lists of a block, without its conditions."""
-    if block.program == "if":  # conditions and branches alternate, and `else` has no condition
-        return [*block.parts[1:-1:2], *block.parts[-1:]]
-    return block.parts[-1:]
+            yield from _hiding_pipes(
+                code, Use(use.is_checked, is_quoted=True), exits_on_error=False
+            )
 
 
 def _first_work(pipeline: Pipeline) -> int | None:
     for index, it in enumerate(pipeline.commands[:-1]):
-        if _is_work(it) or _INPUT.fullmatch(it.text):
+        if is_work(it) or reads_file(it):
             return index
     return None
 
 
-def _is_work(command: Command) -> bool:
-    if command.parts:
-        return any(
-            _is_work(it) for body in bodies(command) for each in body for it in each.commands
-        )
-    is_tool = command.program in QUERIES or _NO_WORK.fullmatch(command.text)
-    return not (is_tool or is_setup(command) or searches(command))
-
-
-def searches(command: Command) -> bool:
-    """Whether it runs a grep, as `xargs grep` and `ssh HOST grep` do too."""
-    return any(_SEARCH.fullmatch(it.rpartition("/")[2]) for it in command.words)
-
-
-def is_grep(command: Command) -> bool:
-    """Whether its exit status is that of a grep, as that of `stdbuf -oL grep` is."""
-    return bool(_SEARCH.fullmatch(_unwrapped(command).program))
-
-
-def _unwrapped(command: Command) -> Command:
-    words = command.words
-    while len(words) > 1 and program_name(words[0]) in _KEEPS_STATUS:
-        words = list(dropwhile(WRAPPER_ARGUMENT.fullmatch, words[1:]))
-    return replace(command, words=words or command.words)
-
-
-def is_check(command: Command) -> bool:
-    """Whether it is a grep that is there for its exit status, and not to filter."""
-    if not is_grep(command):
-        return False
-    words = _unwrapped(command).words
-    if any(map(_QUIET_OPTION.fullmatch, words)):
-        return True
-    if any(map(_COUNT_OPTION.fullmatch, words)):
-        return not command.uses_files  # a count that is stored is the line's product
-    is_discarded = any(it == "/dev/null" and to[0] != "2" for to, it in command.redirections)
-    return is_discarded and not any(map(_INVERTS.fullmatch, words))
+def _is_check(command: Command) -> bool:
+    """Whether a grep is there for its exit status. A count that is stored is the line's product."""
+    is_count = programs.prints_count(command) and not command.uses_files
+    return is_count or programs.is_check(command)
 
 
 def _processes_data(command: Command) -> bool:
     """Whether it would take an incomplete input for the whole, as a backup program does."""
     is_unknown = command.parts or "$" in command.program
-    return not is_unknown and _is_work(command) and command.program not in _PASSES_MESSAGES
+    return not is_unknown and is_work(command) and command.program not in PASSES_MESSAGES
 
 
 def _overwrites_file(command: Command) -> bool:

@@ -116,7 +116,7 @@ function startScript(form) {
     if (command.value || args.value) facts.textContent = "Leave empty: the container runs a command";
     else if (alone) facts.textContent = "No commands: the image runs its own";
     else if (text.value.startsWith("#!")) facts.textContent = "";
-    else facts.textContent = `Without a #! line, it runs with /bin/${image.value ? "sh" : "bash"}`;
+    else facts.textContent = `Without a #! line, it runs with /bin/${image.value ? "sh" : "bash"} and stops at the first failed command`;
     legend.hidden = !symbol.value || !text.value.includes(symbol.value);
     legend.firstChild.textContent = symbol.value;
   };

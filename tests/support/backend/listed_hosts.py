@@ -4,12 +4,12 @@ from collections import defaultdict
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import JobSpec
 from croncord.features.discovery.hosts import Hosts, NoReply
 from croncord.features.discovery.messages import Draft, Entry, Inventory, Result
 from croncord.features.discovery.ownership import adoptions_by_node
 from croncord.features.discovery.tasks import NodeHandover
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.state.adoptions.table import ADOPTIONS
 from tests.support.backend.autonomous_node import confirm_delegations
 

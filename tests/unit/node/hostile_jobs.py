@@ -89,7 +89,7 @@ HOSTILE = [
     Hostile(
         name="starts child processes on SIGTERM",
         script="trap 'for i in 1 2 3 4 5; do setsid sleep 600 & done' TERM; echo ready; "
-        "while :; do sleep 0.1; done",
+        "while :; do sleep 0.1 || :; done",
         kill_when=b"ready",
         grace_seconds=1,
         outcome="killed",

@@ -6,13 +6,14 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches
 from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.features.discovery.adopted_jobs import is_edited
 from croncord.features.discovery.messages import Difference
-from croncord.features.imports.crontab.origin import CODE_FIELDS, digest_of, own_code
+from croncord.features.imports.crontab.origin import CODE_FIELDS, own_code
 from croncord.service import Caller, Services
 from croncord.service.auth.dependency_permissions import grant_holders
 from croncord.service.plans.source_rules import source_caller

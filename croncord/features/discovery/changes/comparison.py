@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import Job, JobSpec
 from croncord.features.discovery.host.masking import masked
 from croncord.features.discovery.messages import TRANSLATED, Entry, Inventory
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.features.imports.crontab.pam.settings import copied_variables
 from croncord.features.imports.systemd.service_job import starts_service
 from croncord.schedule.zones import UTC_NAMES

@@ -10,9 +10,10 @@ from typing import Final, Literal
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import JobSpec
 from croncord.errors import Conflict, CronCordError
-from croncord.features.discovery.adopted_jobs import differing, notes_about, overridden_edits
+from croncord.features.discovery.adopted_jobs import differing, overridden_edits
 from croncord.features.discovery.adopting import AdoptionPlan
 from croncord.features.discovery.changes.comparison import (
     adopted_command,
@@ -28,7 +29,6 @@ from croncord.features.discovery.ownership import Owned
 from croncord.features.discovery.releasing import preview_release, released
 from croncord.features.discovery.selection import Selected
 from croncord.features.discovery.steps import without_alert
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.features.imports.crontab.pam.settings import copied_variables
 from croncord.state.adoptions.commands import AdoptionChange
 from croncord.state.adoptions.table import ADOPTIONS, scheduler_of
@@ -227,8 +227,7 @@ class UpdatePlan(AdoptionPlan):
         if is_changed and (lost := overridden_edits(job.spec, candidate.spec, draft.spec)):
             text = f"the job keeps its edited {', '.join(lost)}, and does not get the entry's"
             item.differences.append(Difference(kind="edits", text=text))
-        notes = notes_about(candidate.spec, draft, draft.notes)
-        item.notes = [*_effects(job.spec, candidate.spec, entry), *notes]
+        item.notes = [*_effects(job.spec, candidate.spec, entry), *draft.notes]
         if not entry.is_active:
             item.differences = [it for it in item.differences if it.kind not in _OF_DISABLING]
         self._candidates.append(candidate)

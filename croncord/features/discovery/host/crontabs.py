@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.features.discovery.host import files
 from croncord.features.discovery.host.activity.anacron import ANACRONTAB, anacron_entries
 from croncord.features.discovery.host.cron_daemon import CronDaemon
@@ -30,7 +31,7 @@ from croncord.features.imports.crontab.conversion import ImportedLine, read_line
 from croncord.features.imports.crontab.hazards import managers
 from croncord.features.imports.crontab.host_files import SPOOLS, is_read
 from croncord.features.imports.crontab.marker import Marker, unmark
-from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, digest_of
+from croncord.features.imports.crontab.origin import Crontab, ImportOrigin
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
 from croncord.text.os_errors import os_error_text

@@ -10,14 +10,8 @@ from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import CREDENTIAL_WARNING, masked
 from croncord.features.discovery.host.missed_times import line_misfire
-from croncord.features.discovery.messages import (
-    EARLIER_SCRIPT,
-    EARLIER_SCRIPT_OF_IMPORT,
-    SCRIPT_OF_IMPORT,
-    Difference,
-)
+from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
-from croncord.features.imports.crontab.command import earlier_script
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.hazards import (
     edits_crontab,
@@ -25,7 +19,6 @@ from croncord.features.imports.crontab.hazards import (
     starts_croncord,
 )
 from croncord.features.imports.crontab.names import name_for, task_of
-from croncord.features.imports.crontab.origin import field_digests, script_digest
 from croncord.text.credentials import has_credential, is_credential
 
 _NETWORK: Final = Difference(
@@ -70,15 +63,8 @@ class LineJobs:
             spec = replace(spec, misfire=misfire)
         else:
             found.notes.append("the line can stop the host, so a missed time is not caught up")
-        spec = self._signals.apply(spec, found, line)
-        spec = self._environment.apply(spec, found, item, line)  # last, for the digests
-        digests = spec.origin.imported | field_digests(spec, ["exit_codes"])
-        digests[SCRIPT_OF_IMPORT] = item.spec.origin.imported["script"]
-        if (earlier := self._signals.earlier_script(line)) != spec.script:
-            digests[EARLIER_SCRIPT] = script_digest(earlier)
-        if (earlier := earlier_script(line.command, line.stdin, line.shell)) != item.spec.script:
-            digests[EARLIER_SCRIPT_OF_IMPORT] = script_digest(earlier)
-        found.spec = replace(spec, origin=replace(spec.origin, imported=digests))
+        self._signals.add_remarks(found, line)
+        found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
         if has_credential(line.text) or any(
             map(is_credential, line.environment, line.environment.values())
         ):

@@ -3,32 +3,26 @@
 import getopt
 import os
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import Final
 
-from msgspec.structs import replace
-
-from croncord.domain.model import ExitCodes, JobSpec
 from croncord.features.discovery.host import files
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Found, Machine
 from croncord.features.discovery.host.masking import shown
 from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
-from croncord.features.imports.crontab.command import plain_script
 from croncord.features.imports.crontab.unix_users import find_user
 from croncord.text.exit_status import guards
-from croncord.text.exit_status.work_result import with_work_result
+from croncord.text.exit_status.programs import is_setup
 from croncord.text.shell_lines import SHELLS
 from croncord.text.shell_parser import (
     Command,
     Pipeline,
     inner_code,
     parse,
-    program_name,
 )
 
 _QUIET: Final = re.compile(
@@ -52,8 +46,8 @@ class LineSignals:
         self._machine = machine
         self._daemon = daemon
 
-    def apply(self, spec: JobSpec, found: Found, line: CronEntry) -> JobSpec:
-        """Return the job with its script and exit codes, and record who gets cron's email."""
+    def add_remarks(self, found: Found, line: CronEntry) -> None:
+        """Record who gets cron's email, and where the job's alerts would differ."""
         if line.at_boot and not _DETACHES.search(line.command):
             found.warnings.append(
                 "if the command is a daemon, its run never ends, and `croncord node drain --wait` "
@@ -61,51 +55,15 @@ class LineSignals:
             )
         if line.shell.rpartition("/")[2] not in SHELLS:
             self._add_mail(found, line, [])
-            return spec
-        is_bash = _shell_of(line) != "dash"
+            return
+        is_bash = os.path.realpath(line.shell).rpartition("/")[2] != "dash"
         self._add_mail(found, line, parse(line.command, is_bash=is_bash))
-        guarded = self._guarded(line, in_pipe=True)
-        taken = with_work_result(guarded, _shell_of(line))
-        if taken is None:
-            guarded = self._guarded(line, in_pipe=False)
-        elif _shell_of(line) != "bash":
-            taken = _hidden_from_ps(taken, line.shell)
-        if guarded != line.command:
-            spec = replace(spec, exit_codes=ExitCodes(nothing=(guards.NOTHING_TO_DO,)))
-            found.notes.append(
-                "a run that the line's condition or lock stops has nothing to do, and sends no alert"
-            )
-        command = guards.with_empty_filter(guarded, is_bash=is_bash)
-        if failing := "` or `".join(guards.failing_conditions(command, is_bash=is_bash)):
+        if failing := "` or `".join(guards.failing_conditions(line.command, is_bash=is_bash)):
             text = (
                 f"cron ignores the result of `{failing}`, but it can make the job fail and alert; "
                 "if that is normal, rewrite the line with `if`, or use `job edit --exit-codes-nothing`"
             )
             found.differences.append(Difference(kind="alerts", text=text))
-        elif guards.has_unreported_lock(command, is_bash=is_bash):
-            found.warnings.append(
-                "the line discards the exit code of flock, so a run can succeed although the lock "
-                "is held or the command has failed; remove what follows the command"
-            )
-        return replace(spec, script=_script(taken or command, line))
-
-    def earlier_script(self, line: CronEntry) -> str:
-        """Return the script that a stored job can have, in which a pipe has the result of its last program."""
-        if line.shell.rpartition("/")[2] not in SHELLS:
-            return plain_script(line.command, line.stdin, line.shell)
-        guarded = self._guarded(line, in_pipe=False)
-        return _script(guards.with_empty_filter(guarded, is_bash=_shell_of(line) != "dash"), line)
-
-    def _guarded(self, line: CronEntry, *, in_pipe: bool) -> str:
-        is_bash = _shell_of(line) != "dash"
-        return guards.with_nothing_to_do(
-            line.command, is_bash=is_bash, has_flock=self._has_flock, in_pipe=in_pipe
-        )
-
-    @cached_property
-    def _has_flock(self) -> bool:
-        """False if it is a link to BusyBox."""
-        return program_name(os.path.realpath("/usr/bin/flock")) == "flock"
 
     def _add_mail(self, found: Found, line: CronEntry, pipelines: Sequence[Pipeline]) -> None:
         if not self._sends_mail:
@@ -165,25 +123,6 @@ class LineSignals:
         return ", ".join(dict.fromkeys(found or _names(recipients)))
 
 
-def _shell_of(line: CronEntry) -> str:
-    return os.path.realpath(line.shell).rpartition("/")[2]
-
-
-def _script(command: str, line: CronEntry) -> str:
-    if line.stdin:
-        command = f"exec {shlex.join([line.shell, '-c', command])}"
-    return plain_script(command, line.stdin, line.shell)
-
-
-def _hidden_from_ps(code: str, shell: str) -> str:
-    """Keep the line out of the arguments of its subshells, but not of the first shell.
-
-    A program that counts itself with `pgrep -f` would take them for another run, and do nothing.
-    """
-    run = shlex.join([shell, "-c", 'eval "unset CRONCORD_LINE; $CRONCORD_LINE"'])
-    return f"CRONCORD_LINE={shlex.quote(code)} {run}; exit"
-
-
 def _names(recipients: str) -> list[str]:
     return re.findall(r"[^\s,\\]+", recipients)
 
@@ -202,7 +141,7 @@ def _printers(pipelines: Sequence[Pipeline], mailed: frozenset[str]) -> Iterator
                 mailed = own
             elif any(parts := command.parts or [inner_code(command)]):
                 yield from (is_late or it for part in parts for it in _printers(part, own))
-            elif guards.is_setup(command) or _QUIET.fullmatch(command.text):
+            elif is_setup(command) or _QUIET.fullmatch(command.text):
                 continue
             elif "1" in own or (own and not guards.false_codes(pipeline)):
                 yield is_late

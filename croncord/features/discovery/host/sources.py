@@ -5,13 +5,14 @@ They are stored with each adoption, so a release must not change how they are co
 
 from collections.abc import Mapping
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.host.timer_entries import TimerUnits
 from croncord.features.discovery.messages import TRANSLATED, Source
 from croncord.features.imports.crontab import Entry as CronEntry
 from croncord.features.imports.crontab import Refusal
-from croncord.features.imports.crontab.origin import digest_of, field_digests
+from croncord.features.imports.crontab.origin import field_digests
 from croncord.features.imports.imported_jobs import read_found
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.host import Directories, host_specifiers

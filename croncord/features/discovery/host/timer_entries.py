@@ -9,11 +9,12 @@ from typing import Final, NamedTuple, Self
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.features.discovery.host.machine import Found, Machine, short_digest
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.host.timer_files import enabling_links
 from croncord.features.discovery.messages import Entry
-from croncord.features.imports.crontab.origin import ImportOrigin, digest_of
+from croncord.features.imports.crontab.origin import ImportOrigin
 from croncord.features.imports.crontab.unix_users import find_user
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.host import Directories

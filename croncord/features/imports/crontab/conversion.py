@@ -18,7 +18,6 @@ from croncord.features.imports.crontab import (
     job_fields,
     read_crontab,
 )
-from croncord.features.imports.crontab.command import TAKES_WORK_RESULT, takes_work_result
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, origin_of
 from croncord.features.imports.crontab.pam.settings import PamSettings
 from croncord.features.imports.imported_jobs import ImportedJob
@@ -32,8 +31,6 @@ class ImportedLine(ImportedJob):
     line: Line
     doubts: tuple[str, ...] = ()
     """Warnings from this host that suggest that the line was misread."""
-    about_result: str = ""
-    """A remark on how the job's script treats a pipe."""
     pam: PamSettings = field(default_factory=PamSettings)
     """Added to `spec` by the comparison with the existing jobs."""
 
@@ -56,8 +53,6 @@ class ImportedLine(ImportedJob):
     def warnings(self) -> tuple[str, ...]:
         """The remarks that `sentence` does not include."""
         found = (*self.doubts, *container_notes(self.spec))
-        if self.about_result and "script" not in self.kept:
-            found = (*found, self.about_result)
         if not self.pam.expiry:
             return found
         paused = "" if "paused" in self.kept else "; the job is imported paused"
@@ -113,8 +108,6 @@ def read_lines(
                 item.refusal = line.reason
             elif isinstance(line, Entry):
                 item.doubts = tuple(doubts_about(line, crontab)) if doubts_about else ()
-                if takes_work_result(line.command, line.shell):
-                    item.about_result = TAKES_WORK_RESULT
                 if pam_of:
                     item.pam = pam_of(line, crontab).for_job(line)
                 job = by_line[line.line]

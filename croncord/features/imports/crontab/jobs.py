@@ -3,12 +3,12 @@
 from collections.abc import Iterable
 from typing import Any
 
-from croncord.features.imports.crontab.command import script
 from croncord.features.imports.crontab.dialects import DEBIAN, Cron
 from croncord.features.imports.crontab.lines import Assignment, Entry, Line, Refusal
 from croncord.features.imports.crontab.names import name_for
 from croncord.schedule.explain import explain
 from croncord.text.credentials import is_credential
+from croncord.text.crontab_line import CrontabLine
 
 DESCRIPTION_MAX = 4000
 MISSED_AFTER_SECONDS = 60
@@ -47,7 +47,7 @@ def job_fields(
             "description": f"From {source or file}: {entry.text.strip()}"[:DESCRIPTION_MAX],
             "schedule": [entry.schedule],
             "timezone": entry.timezone or timezone,
-            "script": script(entry.command, entry.stdin, entry.shell),
+            "script": CrontabLine(entry.command, entry.stdin, entry.shell).script,
             "user": entry.user or user,
             "environment": {**usual, **entry.environment},
             "overlap": "skip" if entry.is_single else cron.overlap,

@@ -5,20 +5,18 @@ new schedule therefore still finds its job, and edits made in the cluster are pr
 imported by release 0.1.0 record their origin only in the description.
 """
 
-import re
 import shlex
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from hashlib import blake2b
 from itertools import chain, count
 from pathlib import Path
 from typing import Any, Final
 
-import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.jobs.container_rules import with_placeholder_script
+from croncord.domain.jobs.imported_lines import DESCRIBED, LINE_MAX, digest_of
 from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
 from croncord.domain.model import JobSpec, Origin, script_sha256
 from croncord.domain.source_model import managed_message
@@ -27,7 +25,6 @@ from croncord.features.imports.crontab.names import quoted_words, says_nothing, 
 
 UNNAMED: Final = "crontab"
 """Name of a crontab read from a pipe; also its `place` if no user is given."""
-_LINE_MAX: Final = 4000
 _IMPORTED_FIELDS: Final = (
     *("description", "schedule", "timezone", "script", "user", "environment", "overlap", "misfire"),
     *("target", "working_directory", "jitter_seconds", "paused"),
@@ -44,7 +41,6 @@ CODE_FIELDS: Final = (
 )
 """An editor of one of these fields can act as the job's user."""
 _DEFAULTS: Final = JobSpec(name="", script="")
-_DESCRIBED: Final = re.compile(r"From (?P<file>.+), line \d+: (?P<line>.*)", re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -111,22 +107,13 @@ class ExistingJob:
 
 def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
     """Return the origin record for a job imported from the crontab `source`."""
-    text = "" if not isinstance(line, Entry) else line.text.strip()[:_LINE_MAX]
+    text = "" if not isinstance(line, Entry) else line.text.strip()[:LINE_MAX]
     return Origin(crontab=source, line=text, imported=field_digests(spec, _IMPORTED_FIELDS))
 
 
 def field_digests(spec: JobSpec, fields: Iterable[str]) -> dict[str, str]:
     listed = _listed(spec)
     return {name: digest_of(getattr(listed, name)) for name in fields}
-
-
-def script_digest(script: str) -> str:
-    return digest_of(script_sha256(script))
-
-
-def digest_of(value: object) -> str:
-    """Return the digest that a job records for an imported field."""
-    return blake2b(msgspec.json.encode(value, order="sorted"), digest_size=4).hexdigest()
 
 
 def _listed(spec: JobSpec) -> JobSpec:
@@ -149,14 +136,14 @@ def may_come_from(spec: JobSpec, source: str) -> bool:
     """Check whether `JobsOfCrontabs` can attribute a job to the crontab `source`."""
     if spec.origin.crontab:
         return spec.origin.crontab == source
-    return _DESCRIBED.fullmatch(spec.description) is not None
+    return DESCRIBED.fullmatch(spec.description) is not None
 
 
 def imported_from(spec: JobSpec) -> tuple[str, str] | None:
     """Return the crontab, without any job name prefix, and the line that a job was imported from."""
     if spec.origin.crontab:
         return spec.origin.crontab.partition(", prefix ")[0], spec.origin.line
-    found = _DESCRIBED.fullmatch(spec.description)
+    found = DESCRIBED.fullmatch(spec.description)
     return (found["file"], found["line"]) if found else None
 
 
@@ -171,7 +158,7 @@ class JobsOfCrontabs:
         for job in jobs:
             if source := _origin(job).get("crontab"):
                 self._by_source[source].append(job)
-            elif m := _DESCRIBED.fullmatch(job["description"]):
+            elif m := DESCRIBED.fullmatch(job["description"]):
                 self._of_0_1[Path(m["file"]).absolute()].append((job, m["line"]))
 
     def of(self, crontab: Crontab) -> list[ExistingJob]:

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass, field, replace
 
 from croncord.errors import ScheduleError
-from croncord.features.imports.crontab.command import cannot_script, is_cut, split_percent
+from croncord.features.imports.crontab.command import cannot_script, is_cut
 from croncord.features.imports.crontab.dialects import BSD, CRONIE, DEBIAN, Cron
 from croncord.features.imports.crontab.lines import (
     Assignment,
@@ -23,6 +23,7 @@ from croncord.features.imports.crontab.lines import (
 from croncord.features.imports.crontab.times import column_schedule, word_schedule
 from croncord.schedule import check_schedule, zone_info
 from croncord.text.credentials import is_credential
+from croncord.text.crontab_line import split_percent
 from croncord.text.files import NOT_UTF8
 
 _ASSIGNMENT = re.compile(

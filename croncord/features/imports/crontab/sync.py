@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.domain.model import JobSpec, script_sha256
+from croncord.domain.jobs.imported_lines import digest_of
+from croncord.domain.model import JobSpec
 from croncord.features.imports.crontab import Assignment, Entry
-from croncord.features.imports.crontab.command import earlier_script, plain_script
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.marker import marked_lines
 from croncord.features.imports.crontab.origin import (
@@ -17,12 +17,10 @@ from croncord.features.imports.crontab.origin import (
     ExistingJob,
     ImportOrigin,
     JobsOfCrontabs,
-    digest_of,
     free_name,
     import_refusal,
     name_conflict,
     pairs,
-    script_digest,
     updated,
 )
 from croncord.features.imports.crontab.pam.settings import (
@@ -44,10 +42,6 @@ _NOT_REVERTED: Final = (
 _ADOPTED: Final = (
     "the job's line was adopted, and is now a comment; "
     "`croncord discover release` hands it back to cron"
-)
-_EARLIER_SCRIPT: Final = (
-    "the job keeps its script from an earlier release, whose result may not be that of the work; "
-    "to change that, edit the script, or delete the job and import it again"
 )
 
 Jobs = Mapping[str, Mapping[str, Any]]
@@ -138,7 +132,6 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     assert item.spec is not None
     assert isinstance(item.line, Entry)
     now = known.definition()
-    _keep_earlier_script(item, item.line, now)
     if _has_adoption_settings(now):
         _, item.kept = updated(item.spec, now)
         item.spec, item.pam, item.doubts = now, PamSettings(), (*item.doubts, _NOT_REVERTED)
@@ -156,22 +149,6 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     item.kept = [*kept, *kept_limits]
     item.pam = item.pam.after_edits(spec)
     item.record_change(planned_update(item.spec, known.job, item.kept))
-
-
-def _keep_earlier_script(item: ImportedLine, line: Entry, now: JobSpec) -> None:
-    """Convert the line as the release that imported it did, unless its command has changed."""
-    assert item.spec is not None
-    origin = item.spec.origin
-    recorded = now.origin.imported.get("script")
-    # Earlier releases left the leading test of some lines alone, such as one before a loop.
-    scripts = {it(line.command, line.stdin, line.shell) for it in (earlier_script, plain_script)}
-    for script in scripts - {item.spec.script}:
-        if recorded == script_digest(script):
-            origin = replace(origin, imported=origin.imported | {"script": recorded})
-        elif recorded or now.script != script_sha256(script):  # 0.1.0 recorded no digest
-            continue
-        item.spec = replace(item.spec, script=script, origin=origin)
-        item.about_result = _EARLIER_SCRIPT
 
 
 def _has_adoption_settings(spec: JobSpec) -> bool:

@@ -3,8 +3,8 @@
 import shlex
 from typing import Any, Final
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import ExitCodes, JobSpec
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.protocol.systemd_units import NOTHING_TO_DO
 
 EXECUTION_FIELDS: Final = (

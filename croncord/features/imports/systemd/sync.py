@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import TIMERS
 from croncord.domain.model import JobSpec, Origin
 from croncord.errors import ConfigError
 from croncord.features.imports.crontab.origin import (
@@ -41,7 +42,7 @@ _PAUSED: Final = "the job stays paused, so nothing runs it after you stop the ti
 
 def source_of(home: ImportOrigin, user: str) -> str:
     """Return the name under which jobs record the timers of a host as their origin."""
-    return (f"systemd timers of {user}" if user else "systemd timers") + home.ending
+    return (f"{TIMERS} of {user}" if user else TIMERS) + home.ending
 
 
 def by_timer(jobs: Iterable[Mapping[str, Any]], source: str) -> Jobs:

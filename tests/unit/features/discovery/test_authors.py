@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import JobRights
 from croncord.features.deleted_jobs import operations as deleted
 from croncord.features.deleted_jobs.service import DeletedJobService
@@ -13,7 +14,6 @@ from croncord.features.discovery import operations as ops
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import scan
 from croncord.features.discovery.messages import Scan
-from croncord.features.imports.crontab.origin import digest_of
 from croncord.operations import ReadInput
 from croncord.operations.bulk_edit import BulkEdit, BulkEditBody, BulkTarget
 from croncord.operations.job_plans import DesiredJobs, PlanRequest

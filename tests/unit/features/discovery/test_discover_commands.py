@@ -12,6 +12,7 @@ import pytest
 
 from croncord.client.http import Answer, Transport
 from croncord.daemon.demo.hosts import write_samples
+from croncord.domain.runs.lifecycle import Reason
 from croncord.features.discovery import cli_moves, cli_output
 from croncord.features.discovery.operations import EntryRelease, ReleaseRequest
 from croncord.features.discovery.service import DiscoveryService
@@ -189,7 +190,7 @@ def test_a_job_that_its_guard_stopped_is_not_listed_as_succeeded(croncord, node,
     [job] = node.state.jobs.values()
     run = node.do(node.backend.run(job.name))
     node.do(node.backend.launch(run.id))
-    node.do(node.backend.finish(run.id, "failed", exit_code=199))
+    node.do(node.backend.finish(run.id, exit_code=199, reason=Reason.NOTHING_TO_DO))
     out = croncord("job", "list")[1]
     assert ("nothing to do" in out, "succeeded" in out) == (True, False)
 

@@ -1,8 +1,6 @@
 """Who is notified about an adopted line, and which differences need a confirmation."""
 
-import asyncio
 import pwd
-import subprocess
 from pathlib import Path
 
 import msgspec
@@ -10,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from croncord.domain.notifications.model import DEFAULT_KINDS, Notify, Smtp
+from croncord.domain.runs.lifecycle import Reason
 from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.machine import Process
 from croncord.features.imports.crontab.dialects import CRONIE
@@ -188,24 +187,14 @@ async def test_the_options_of_cronie_are_followed(
     assert ("output" in notify.on, "dba" in notify.channels) == (has_output, has_channel)
 
 
-@pytest.mark.parametrize(
-    ("command", "result"),
-    [("[ -d / ] && cat%it's%$A", (0, b"it's\n$A\n")), ("[ -f / ] && cat%a", (NOTHING_TO_DO, b""))],
-)
-async def test_a_guarded_line_gets_its_input(host, command, result):
-    _, spec = await adopt(host, command)
-    done = await asyncio.to_thread(
-        subprocess.run, ["/bin/sh", "-c", spec.script], capture_output=True, check=False
-    )
-    assert (done.returncode, done.stdout) == result
-
-
-async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
-    text = "@daily root flock -n lock report\n"
+async def test_an_adopted_job_has_the_script_of_an_imported_one(host):
+    text = "@daily root flock -n lock report | logger%input\n"
     wish = ImportWish(text=text, kind="system-crontab", file=FILE, node="n1", paused=True)
     await host.backend.imports.run(ADMIN, wish)
-    item, spec = await adopt(host, "flock -n lock report")
-    assert (item.change, spec.exit_codes.nothing) == ("update", (NOTHING_TO_DO,))
+    [imported] = host.backend.state.jobs.values()
+    item, spec = await adopt(host, "flock -n lock report | logger%input")
+    assert (item.job, spec.script) == (imported.name, imported.spec.script)
+    assert spec.script.endswith("\nflock -n lock report | logger\n")
 
 
 @pytest.mark.parametrize(
@@ -213,13 +202,13 @@ async def test_an_imported_job_gets_the_exit_code_with_its_script(host):
     [
         ("@reboot root daemon 2>&1", "drain"),
         ("@reboot root daemon 2>&1 &", None),
-        ("@daily root sh -c 'test -f a && work'", "`test -f a`"),
+        ("@daily root sh -c 'test -f a && work'", None),
         ("@daily root run-one report", "`run-one report`"),
         ("@daily root work && test -s out && ping", "`test -s out`"),
         ("@daily root df | grep -q full", "`df | grep -q full`"),
         ("@daily root df | grep full", None),
         ("@daily root flock -n lock work | logger", None),
-        ("@daily root flock -n lock work || true", "discards"),
+        ("@daily root flock -n lock work || true", None),
         ("@daily root pgrep a && flock -n lock work", None),
     ],
 )
@@ -228,7 +217,7 @@ async def test_a_possible_false_alert_needs_a_confirmation_and_a_daemon_a_warnin
 ):
     host.write(f"{line}\n")
     [item] = (await host.adopt(dry_run=True)).items
-    assert item.result == ("ready" if warning in (None, "drain", "discards") else "refused")
+    assert item.result == ("ready" if warning in (None, "drain") else "refused")
     texts = [*item.warnings, *(it.text for it in item.differences)]
     if line.startswith("@reboot"):
         assert "after a boot needs the cluster" in texts.pop()
@@ -241,7 +230,9 @@ async def test_only_work_repairs_the_failure_of_an_adopted_job(host):
     backend, seen = host.backend, []
     for code in (1, NOTHING_TO_DO, 1, NOTHING_TO_DO, 0):
         await backend.start(item.job)
-        await backend.end(item.job, "failed" if code else "succeeded", exit_code=code)
+        reason = Reason.NOTHING_TO_DO if code == NOTHING_TO_DO else None
+        state = "failed" if code == 1 else "succeeded"
+        await backend.end(item.job, state, exit_code=code, reason=reason)
         seen.append((len(backend.state.failures), backend.state.job_named(item.job).failures))
 
     assert seen == [(1, 1), (1, 1), (1, 2), (1, 2), (0, 0)]

@@ -4,8 +4,9 @@ import json
 
 import pytest
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import JobSpec
-from croncord.features.imports.crontab.origin import CODE_FIELDS, digest_of
+from croncord.features.imports.crontab.origin import CODE_FIELDS
 from tests.support.backend.services import ADMIN
 from tests.unit.features.imports.test_atomic_imports import imported
 

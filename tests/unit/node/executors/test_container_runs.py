@@ -343,7 +343,7 @@ async def test_limit_that_the_runtime_cannot_enforce_fails_the_start(node, limit
 async def test_process_limit_is_detected_after_the_control_group_is_gone(node, children, outcome):
     run = f'{node.program} "$@"'
     node.before("start", f"kill -STOP $PPID; {run}; kill -CONT $PPID; exit")
-    end = await node.run(f"({'sleep 1000 & ' * children}); exit 0", processes=20)
+    end = await node.run(f"({'sleep 1000 & ' * children}) || exit 0", processes=20)
     assert (end.outcome, end.exit_code) == (outcome, 0)
 
 
@@ -381,7 +381,7 @@ async def test_second_kill_shortens_the_grace_period(node, is_visible):
         inspect = f'found=$({node.program} "$@") || exit'
         hide = """sed 's/"Pid": [0-9]*/"Pid": 0/'"""
         node.before("inspect", f'{inspect}; printf %s "$found" | {hide}; exit')
-    key = await node.ready("trap 'echo term' TERM; echo ready; while :; do sleep 0.05; done")
+    key = await node.ready("trap 'echo term' TERM; echo ready; while :; do sleep 0.05 || :; done")
     await node.runner.kill(key, grace_seconds=LONG)
     await node.logs.until_output(key, b"term")
     end = await node.kill(key, 0)
@@ -539,3 +539,11 @@ async def test_failed_container_reports_its_error_and_directory(node):
     end = await node.run("set -e; trap 'seq 50' EXIT; pg_dumpx", working_directory="/bin")
     assert (end.exit_code, end.error) == (127, "line 1: pg_dumpx: not found")
     assert end.execution.directory == "/bin"
+
+
+async def test_a_script_without_a_shebang_stops_at_a_failure_inside_a_pipe(node):
+    healthy = await node.run("yes | head -n 1\necho a | grep b | wc -l")
+    assert (healthy.exit_code, healthy.excerpt) == (0, "y\n0")
+    failed = await node.run("echo start\ncat /absent | wc -l\necho end")
+    assert (failed.exit_code, "end" in failed.excerpt) == (1, False)
+    assert failed.error.startswith("cat: ")

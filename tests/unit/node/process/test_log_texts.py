@@ -9,7 +9,7 @@ SECRET = "s3cr3t-of-the-run"
 
 
 async def test_line_becomes_the_error_although_the_script_exits_with_0(bench):
-    _, end = await bench.run("no-such-dump db; echo 'ERROR: a later line'", **TEXTS)
+    _, end = await bench.run("no-such-dump db || echo 'ERROR: a later line'", **TEXTS)
     assert (end.exit_code, end.has_failure_text) == (0, True)
     assert end.error == "line 1: no-such-dump: command not found"
 

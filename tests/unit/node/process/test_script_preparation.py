@@ -6,7 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from croncord.domain.model import Container
 from croncord.node.process.script import prepare_script
+from croncord.protocol.ports import LaunchRequest, LogKey
+from croncord.text.crontab_line import CrontabLine
 
 BASH = ("/bin/bash",)
 ENV_PYTHON = ("/usr/bin/env", "python3")
@@ -40,18 +43,33 @@ TABLE = [
 ]
 
 
+def prepare(script, **fields):
+    request = LaunchRequest(
+        key=LogKey("run", 1),
+        script=script,
+        environment={},
+        working_directory="",
+        user="",
+        timeout_seconds=None,
+        kill_grace_seconds=1,
+        log_bytes=1000,
+        **fields,
+    )
+    return prepare_script(request)
+
+
 @pytest.mark.parametrize(("script", "content", "command"), TABLE)
 def test_a_script_is_repaired_where_it_would_break_and_finds_its_interpreter(
     script, content, command
 ):
-    prepared = prepare_script(script)
+    prepared = prepare(script, stops_at_failure=False)
     assert prepared.content == content
     assert prepared.command == (command or ("/usr/bin/env", "-S python3 -u"))
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_can_be_prepared_and_the_digest_is_of_what_runs(script):
-    prepared = prepare_script(script)
+    prepared = prepare(script)
     assert prepared.sha256 == hashlib.sha256(prepared.content).hexdigest()
     assert prepared.command
     assert all(prepared.command)
@@ -59,4 +77,24 @@ def test_any_bytes_can_be_prepared_and_the_digest_is_of_what_runs(script):
 
 @given(st.binary(max_size=100).filter(lambda b: b"\r" not in b))
 def test_a_script_with_unix_line_ends_runs_as_it_is(script):
-    assert prepare_script(script).content == script.removeprefix(b"\xef\xbb\xbf")
+    assert prepare(script, stops_at_failure=False).content == script.removeprefix(b"\xef\xbb\xbf")
+
+
+@pytest.mark.parametrize(
+    ("script", "fields", "is_changed"),
+    [
+        (b"a\nb\n", {}, True),
+        (b"a\nb\n", {"container": Container(image="debian")}, True),
+        (b"a\nb\n", {"container": Container(image="postgres", command=("psql", "-f"))}, False),
+        (b"#!/bin/bash\na\nb\n", {}, False),
+    ],
+)
+def test_only_a_script_whose_shell_we_choose_stops_at_a_failure(script, fields, is_changed):
+    assert (prepare(script, **fields).content != script) == is_changed
+
+
+def test_a_line_starts_as_under_cron_and_its_input_is_no_argument():
+    line = CrontabLine("cd /srv && work", "", "/bin/sh")
+    assert prepare(b"", line=line).arguments("file") == ("/bin/sh", "-c", line.command)
+    with_input = prepare(b"", line=line._replace(stdin="password\n"))
+    assert with_input.arguments("file") == ("/bin/sh", "file")

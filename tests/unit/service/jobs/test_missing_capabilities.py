@@ -98,7 +98,7 @@ async def test_doctor_advises_against_starting_containers_in_scripts(backend, sc
 
 async def test_doctor_names_each_visible_active_job_whose_pipe_hides_a_failure(backend):
     for name in "abcde":
-        await backend.job(name, script="pg_dump shop | gzip >shop.gz", tags=[name])
-    await backend.job("paused", script="pg_dump shop | gzip >shop.gz", paused=True)
+        await backend.job(name, script="#!/bin/sh\npg_dump shop | gzip >shop.gz", tags=[name])
+    await backend.job("paused", script="#!/bin/sh\npg_dump shop | gzip >shop.gz", paused=True)
     assert [it.partition(":")[0] for it in await doctor(backend)] == ["a, b, c, d, e"]
     assert [it.partition(":")[0] for it in await doctor(backend, TEAM)] == ["a"]

@@ -3,7 +3,6 @@
 import pytest
 
 from croncord.domain.model import JobSpec
-from croncord.features.imports.crontab.command import script as imported_script
 from croncord.service.jobs.script_check import log_text_warnings, script_facts
 
 
@@ -95,29 +94,30 @@ def test_lines_are_counted(text, lines, ends):
     ],
 )
 def test_a_backup_pipeline_that_hides_a_failure_is_found(text, lines):
+    if not text.startswith("#!"):
+        assert not script_facts(text).findings  # it stops at the failure
+        text = f"#!/bin/bash\n{text}"
+        lines = [it + 1 for it in lines]
     findings = script_facts(text).findings
     assert [line for line, message in findings if "set -o pipefail" in message] == lines
 
 
-@pytest.mark.parametrize(
-    ("shebang", "in_container", "needs_bash"),
-    [("", False, False), ("#!/bin/sh\n", False, True), ("", True, True)],
-)
-def test_pipefail_is_not_advised_for_sh(shebang, in_container, needs_bash):
-    [(_, message)] = script_facts(shebang + "dump | gzip > a", in_container=in_container).findings
+@pytest.mark.parametrize(("shell", "needs_bash"), [("bash", False), ("sh", True)])
+def test_pipefail_is_not_advised_for_sh(shell, needs_bash):
+    [(_, message)] = script_facts(f"#!/bin/{shell}\ndump | gzip > a").findings
     assert ("`#!/bin/bash`" in message) == needs_bash
 
 
 @pytest.mark.parametrize(
     ("text", "lines"),
     [
-        ("dump | restic backup --stdin\necho done", [1]),
-        ("cd /srv; dump | gpg -o out.gpg -e; echo done", [1]),
+        ("dump | restic backup --stdin\necho done", [2]),
+        ("cd /srv; dump | gpg -o out.gpg -e; echo done", [2]),
         ("work | tee -a log\nwork | logger\nwork | grep -v noise\necho done", []),
     ],
 )
 def test_pipe_before_other_commands_is_found_if_it_passes_data_on(text, lines):
-    assert [line for line, _ in script_facts(text).findings] == lines
+    assert [line for line, _ in script_facts(f"#!/bin/bash\n{text}").findings] == lines
 
 
 MAGENTO = 'php bin/magento cron:run 2>&1 | grep -v "Ran jobs"'
@@ -131,11 +131,10 @@ MAGENTO = 'php bin/magento cron:run 2>&1 | grep -v "Ran jobs"'
         ("work &> log", True),
         ("work >> log", True),
         ("LINE='work 2>&1 | grep -v noise >> log' sh -c 'eval \"$LINE\"'; exit", True),
-        (imported_script("work 2>&1 | logger -t work", "", "/bin/sh"), True),
+        ("work 2>&1 | logger -t work", True),
         ("exec >>log 2>&1\nwork", True),
-        (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/sh"), True),
-        (imported_script(f"{MAGENTO} >> /var/log/shop.log", "", "/bin/bash"), True),
-        (imported_script(MAGENTO, "", "/bin/sh"), False),
+        (f"{MAGENTO} >> /var/log/shop.log", True),
+        (MAGENTO, False),
         ("dump > /backup/db.sql", False),
         ("work 2>>errors", False),
         ("work 2>&1 | tee -a log", False),

@@ -18,7 +18,8 @@ from typing import Final
 from croncord.features.discovery.host.activity.anacron import ANACRON
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.masking import masked
-from croncord.text.exit_status.guards import false_codes, is_setup
+from croncord.text.exit_status.guards import false_codes
+from croncord.text.exit_status.programs import is_setup
 from croncord.text.shell_parser import Command, Pipeline, parse
 
 DEFERS_TO_SYSTEMD: Final = "it leaves its work to systemd"

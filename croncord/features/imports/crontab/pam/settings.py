@@ -11,9 +11,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import JobSpec
 from croncord.features.imports.crontab import Entry
-from croncord.features.imports.crontab.origin import digest_of, origin_of
+from croncord.features.imports.crontab.origin import origin_of
 
 NOT_CONSIDERED: Final = (
     "/etc/environment, the locale, limits.conf and expired accounts were not considered. To import "

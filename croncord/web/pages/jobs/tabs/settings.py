@@ -6,6 +6,7 @@ import msgspec
 from markupsafe import Markup
 
 from croncord.domain.jobs import field_table
+from croncord.domain.jobs.imported_lines import own_script
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.operations.jobs import JobAnswer, JobRef
@@ -42,6 +43,7 @@ async def settings(
     state = services.replica.state
     stored = find_job(state, caller, job.id)
     return {
+        "script": own_script(stored.spec) if job.script == stored.spec.script else job.script,
         "drift": job.managed_by and comparison_of(job.managed_by.diff),
         "policies": policies(job),
         "other_settings": field_table.unusual(msgspec.to_builtins(job), but=_SHOWN_SEPARATELY),

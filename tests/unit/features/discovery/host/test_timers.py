@@ -5,12 +5,13 @@ import os
 import msgspec
 import pytest
 
+from croncord.domain.jobs.imported_lines import digest_of
 from croncord.domain.model import script_sha256
 from croncord.features.discovery.adopted_jobs import trusted_spec
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.timer_files import TimerFiles
 from croncord.features.discovery.host.timers import Timers
-from croncord.features.imports.crontab.origin import ImportOrigin, digest_of
+from croncord.features.imports.crontab.origin import ImportOrigin
 from croncord.features.imports.imported_jobs import read_found
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.host import Directories

@@ -1,9 +1,10 @@
 """A crontab that is imported after some of its lines were adopted or released."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from croncord.features.imports.crontab import CRONS, jobs
-from croncord.features.imports.crontab.command import earlier_script
 from croncord.features.imports.crontab.conversion import read_lines
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin
 from croncord.features.imports.crontab.sync import compare
@@ -66,25 +67,25 @@ async def test_importing_the_original_file_does_not_revert_an_adopted_job(host):
     assert host.backend.state.jobs[job.id].spec == job.spec
 
 
-async def import_as_0_6(host, monkeypatch, command):
-    host.write(f"@daily root {command}\n")
+async def import_as_0_7(host, monkeypatch):
+    host.write("@daily root [ -x report ] && report\n")
+    stored = SimpleNamespace(script="#!/bin/sh\n[ -x report ] || exit 0\nreport\n")
     with monkeypatch.context() as patch:
-        patch.setattr(jobs, "script", earlier_script)
+        patch.setattr(jobs, "CrontabLine", lambda *_: stored)
         await imported(host)
     [job] = host.backend.state.jobs.values()
     return job
 
 
-async def test_an_earlier_script_is_kept_until_its_command_changes(host, monkeypatch):
-    job = await import_as_0_6(host, monkeypatch, "report | logger")
-    assert await imported(host, jobs=(job.name,)) == {job.name: "unchanged"}
-    await imported(host, "@daily root report | logger -i\n", jobs=(job.name,))
-    assert "( logger -i )" in host.backend.state.jobs[job.id].spec.script
+async def test_an_import_replaces_an_earlier_script_with_the_line(host, monkeypatch):
+    job = await import_as_0_7(host, monkeypatch)
+    assert await imported(host, jobs=(job.name,)) == {job.name: "update"}
+    assert host.backend.state.jobs[job.id].spec.script == "#!/bin/sh\n[ -x report ] && report\n"
 
 
-async def test_adoption_finds_an_earlier_import_of_a_pipe_with_another_schedule(host, monkeypatch):
-    job = await import_as_0_6(host, monkeypatch, "report | logger")
-    host.write("@hourly root report | logger\n")
+async def test_adoption_finds_an_earlier_import_with_another_schedule(host, monkeypatch):
+    job = await import_as_0_7(host, monkeypatch)
+    host.write("@hourly root [ -x report ] && report\n")
     [item] = (await host.adopt(dry_run=True)).items
     assert (item.job, item.change) == (job.name, "update")
 

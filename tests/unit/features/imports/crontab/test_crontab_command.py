@@ -52,7 +52,7 @@ def test_what_is_understood_is_said_and_done_and_what_is_not_makes_status_1(cron
     assert (first.user, first.timezone, first.overlap) == ("root", "Europe/Berlin", "allow")
     assert first.environment == {"SHELL": "/bin/sh", "PATH": "/usr/lib/sysstat:/usr/bin"}
     assert (first.target.nodes, first.misfire.policy) == (("n1",), "skip")
-    assert first.script.endswith("command -v debian-sa1 > /dev/null || exit 0\ndebian-sa1 1 1\n")
+    assert first.script.endswith("command -v debian-sa1 > /dev/null && debian-sa1 1 1\n")
     assert "Hello\nbye\n" in node.job("sysstat-mail-weekly").script
 
 

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from croncord.features.imports.crontab import Entry, read_crontab
-from croncord.features.imports.crontab.command import script, split_percent
+from croncord.text.crontab_line import CrontabLine, line_in, split_percent
 
 
 def only(text, *, system=False):
@@ -76,7 +76,7 @@ def test_percent_signs_and_backslashes_are_taken_as_debians_cron_takes_them(text
 def test_a_script_reads_the_standard_input_byte_for_byte(tmp_path):
     stdin = "CRONTAB_INPUT\n $HOME `id` \\ \\n 'q' \"d\" é\n\nCRONTAB_INPUT_\nend\n"
     file = tmp_path / "job"
-    file.write_text(script("cat; echo done # not the end", stdin, "/bin/sh"), "utf-8")
+    file.write_text(CrontabLine("cat; echo done # not the end", stdin, "/bin/sh").script, "utf-8")
     file.chmod(0o700)
     told = subprocess.run([file], capture_output=True, check=True, stdin=subprocess.DEVNULL)
     assert told.stdout.decode() == stdin + "done\n"
@@ -85,8 +85,10 @@ def test_a_script_reads_the_standard_input_byte_for_byte(tmp_path):
 @settings(max_examples=25)
 @given(st.text(alphabet="ab $`'\"\\!%\n", max_size=20).map(lambda s: s + "\n"))
 def test_any_standard_input_arrives_as_it_was(stdin):
+    line = CrontabLine("cat", stdin, "/bin/sh")
+    assert line_in(line.script) == line
     told = subprocess.run(
-        ["/bin/sh", "-c", script("cat", stdin, "/bin/sh")],
+        ["/bin/sh", "-c", line.script],
         capture_output=True,
         check=True,
         stdin=subprocess.DEVNULL,
@@ -102,52 +104,3 @@ def test_standard_input_for_a_shell_without_here_documents_is_refused():
     )
     _, entry = read_crontab("SHELL=/usr/bin/python3\n* * * * * print(1)\n", system=False)
     assert isinstance(entry, Entry)
-
-
-@pytest.mark.parametrize(
-    ("command", "lines"),
-    [
-        ("[ -x /opt/a ] && /opt/a", ["[ -x /opt/a ] || exit 0", "/opt/a"]),
-        (
-            "test -x /opt/a -a \\! -d /run/b && sleep 5 && /opt/a -q",
-            ["test -x /opt/a -a \\! -d /run/b || exit 0", "sleep 5 && /opt/a -q"],
-        ),
-        ("command -v a > /dev/null && a 1 1", ["command -v a > /dev/null || exit 0", "a 1 1"]),
-        (
-            "[ -x /a ] && if [ ! -d /b ]; then /a; fi",
-            ["[ -x /a ] || exit 0", "if [ ! -d /b ]; then /a; fi"],
-        ),
-        *(
-            (text, [text])
-            for text in ("[ -x /a ] && /a; b", "[ -x /a ] && /a || b", "[ -x /a ] && /a &")
-        ),
-        *(
-            (text, [text])
-            for text in ("test -x /a || { b && c; }", "[ -x /a ] && echo done; b", "a && b")
-        ),
-    ],
-)
-def test_a_test_that_says_no_is_no_failure(command, lines):
-    assert script(command, "", "/bin/sh").splitlines() == ["#!/bin/sh", *lines]
-
-
-PIECES = """
-[ -e /none ]\n[ -e / ]\ntrue\nfalse\necho a\n{ echo b; }\n(echo c)\n&&\n&&\n||\n;\n|
-if true; then\nfi\n'&& d'\n"; e"\n# f\n$(echo g;)\n!
-""".strip()
-GUARDED = st.lists(st.sampled_from(PIECES.split("\n")), max_size=9).map(" ".join)
-
-
-@settings(max_examples=60)
-@given(
-    GUARDED, st.sampled_from(["[ -e /none ] && ", "[ -e / ] && ", "[ -e / ] && test -e /none && "])
-)
-def test_the_script_does_what_the_command_does(rest, guard):
-    """But for the status of tests that say no."""
-    told = [
-        subprocess.run(["/bin/sh", "-c", text], capture_output=True, check=False)
-        for text in (guard + rest, script(guard + rest, "", "/bin/sh"))
-    ]
-    is_sound = b"yntax" not in told[0].stderr
-    assert not is_sound or told[0].stdout == told[1].stdout
-    assert not is_sound or told[1].returncode in {0, told[0].returncode}
