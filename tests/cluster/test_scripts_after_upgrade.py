@@ -1,11 +1,11 @@
-"""`doctor` names the scripts of 0.5.0 that succeed without their work, and its advice repairs them."""
+"""The results of stored scripts and crontab lines after an upgrade."""
 
 import json
 
 import pytest
 
 from croncord.web.pages.jobs.url_template import script_from
-from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli, wait_for
 from tests.support.releases import release_at
 
 pytestmark = pytest.mark.cluster
@@ -24,8 +24,8 @@ print(json.dumps({{name: script_from(it) for name, it in {CALLS!r}.items()}}))
 """
 SCRIPTS = {
     "mac": "# report\recho done\r",
-    "dump": "false | gzip >/dev/null",
-    "checked": "set -o pipefail; false | gzip >/dev/null",
+    "dump": "#!/bin/bash\nfalse | gzip >/dev/null",
+    "checked": "#!/bin/bash\nset -o pipefail; false | gzip >/dev/null",
     "python": "#!/usr/bin/python3\nflags = other | gzip\n",
 }
 
@@ -66,3 +66,53 @@ def test_doctor_names_falsely_successful_scripts_until_they_are_repaired(tmp_pat
             assert croncord("job", "edit", name, "--script", file).returncode == 0
         assert named() == set()
         assert results() == [(0, "done\n"), (1, "")]
+
+
+def test_stored_jobs_get_the_results_of_their_work(tmp_path):
+    fleet = Fleet(tmp_path, 1)
+    (node,) = fleet.nodes
+    node.release = release_at(7)
+    scripts = {
+        "steps": "echo start\nls /absent | cat\necho done\n",
+        "chosen": "#!/bin/bash\nfalse\necho done\n",
+        "single": "true",
+    }
+    lines = {
+        "rotation": "ls /absent > /dev/null; echo rotated",
+        "guard": "[ -f /absent ] && ls",
+        "pipe": "sh -c 'exit 3' | cat",
+    }
+
+    def affected():
+        done = run_cli("--url", node.url, "--token", TOKEN, "cluster", "upgrade-check", "--json")
+        return {it["job"] for it in json.loads(done.stdout)}
+
+    def result(name):
+        run = fleet.wait_run(node.post(f"/api/v1/jobs/{name}/run")["id"])
+        return run["reason"] or run["state"]
+
+    with fleet:
+        for name, script in scripts.items():
+            node.post("/api/v1/jobs", {"name": name, "script": script})
+        for name, line in lines.items():
+            [item] = node.post("/api/v1/jobs:import", {"text": f"@yearly {line}\n", "file": name})[
+                "items"
+            ]
+            node.change("PATCH", f"/api/v1/jobs/{item['job']}", {"name": name})
+        assert "codes=$(" in node.get("/api/v1/jobs/pipe")["script"]
+        assert affected() == {"steps", *lines}
+        assert {result(it) for it in ("steps", "rotation", "guard")} == {"succeeded"}
+        node.post("/api/v1/cluster/hold-level")
+        node.stop()
+        node.release = None
+        node.start()
+        fleet.wait_ready()
+        assert result("steps") == "succeeded"
+        assert [*map(result, lines)] == ["failed", "nothing_to_do", "failed"]
+
+        node.post("/api/v1/cluster/release-level")
+        wait_for(lambda: result("steps") == "failed", what="feature level 8")
+        [last] = node.get("/api/v1/runs?job=steps&limit=1")["items"]
+        assert last["error"].startswith("line 2: ls: cannot access '/absent'")
+        assert result("chosen") == "succeeded"
+        assert affected() == {"steps", *lines}

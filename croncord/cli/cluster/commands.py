@@ -13,6 +13,7 @@ from croncord.cli.cluster.join_tokens import add_join_tokens
 from croncord.cli.cluster.node_trust import add_require_node_keys
 from croncord.cli.cluster.nodes import awaited_lines, print_nodes
 from croncord.cli.cluster.retention import add_retention
+from croncord.cli.cluster.upgrade_check import add_upgrade_check
 from croncord.cli.output import Column, echo, note, print_fields, print_json, print_table
 from croncord.cli.parser import (
     Nouns,
@@ -179,6 +180,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "or with 3 if there is no leader",
         example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
+    add_upgrade_check(verbs)
     _add_changes(verbs)
     add_join_tokens(verbs)
     add_require_node_keys(verbs)
