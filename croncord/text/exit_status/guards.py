@@ -37,6 +37,10 @@ _ALARM: Final = re.compile(
     r"|(?:full|high|low|down|too|missing|stale)\b)",
     re.IGNORECASE,
 )
+_FAILURE: Final = re.compile(r"\b(?:fail|error)", re.IGNORECASE)
+_ACCEPTED: Final = re.compile(
+    r"warn|continu|ignor|skip|retry|attempt|again|optional|fall", re.IGNORECASE
+)
 _GIVES_UP: Final = re.compile(r"-[sexoF]*[nw].*|--(?:nb|nonblock(?:ing)?|(?:wait|timeout)(?:=.*)?)")
 
 
@@ -83,6 +87,14 @@ def is_alarm(pipelines: Sequence[Pipeline]) -> bool:
         return True
     messages = (it for it in all_commands([*pipelines]) if it.program in _MESSAGES)
     return any(_ALARM.search(it.text) or (">&", "2") in it.redirections for it in messages)
+
+
+def announces_failure(pipelines: Sequence[Pipeline]) -> bool:
+    """Whether they do nothing but report a failure, as `echo "upload failed"` does."""
+    commands = [it for it in all_commands([*pipelines]) if it.program not in ("{", "date")]
+    text = " ".join(it.text for it in commands)
+    is_message = all(it.program in _MESSAGES for it in commands)
+    return is_message and bool(_FAILURE.search(text)) and not _ACCEPTED.search(text)
 
 
 def checks_work(pipelines: Sequence[Pipeline], index: int) -> bool:

@@ -13,7 +13,8 @@ without such commands runs as it is.
 - `rm *.tmp 2>/dev/null`: the script expects that complaint.
 
 Other insertions expose the failures that the options miss: in `cp a b && next`, in
-`local a=$(work)`, and in `work & wait`.
+`local a=$(work)`, and in `work & wait`. After `cp a b || echo failed`, the script goes on as it
+asks to, and fails at its end.
 
 Code that the parser does not reach, as in `eval` or in a sourced file, gets only the options.
 """
@@ -23,11 +24,11 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import ExitStack
 from enum import Enum, auto
-from itertools import takewhile
+from itertools import chain, takewhile
 from typing import Final
 
 from croncord.text.error_line import STOPPED
-from croncord.text.exit_status.guards import false_codes, is_alarm, is_guard
+from croncord.text.exit_status.guards import announces_failure, false_codes, is_alarm, is_guard
 from croncord.text.exit_status.programs import (
     empty_result_code,
     is_chain,
@@ -68,6 +69,8 @@ _WAIT_FOR_JOBS: Final = (
     '[ "${croncord_job%:*}" != "${BASH_SUBSHELL-}" ] || wait ${croncord_job#*:} || croncord_code=$?; '
     "done; croncord_jobs=; COMMAND; (exit $croncord_code); }"
 )
+_NOTE_FAILURE: Final = " || { croncord_failed=$?; (exit $croncord_failed); }; }"
+_EXIT_IF_NOTED: Final = "\nexit $(($? ? $? : ${croncord_failed:-0}))\n"
 _ENDS_JOBS: Final = ("kill", "pkill", "killall", "disown")
 _ENDED_BY_KILL: Final = 143
 _DECLARATION: Final = re.compile(r"(?:local|export|declare) (\w+)=\"?(?:\$\((?!\()|`).*", re.DOTALL)
@@ -98,7 +101,8 @@ def strict_script(script: str, *, is_bash: bool) -> str:
     if functions := rewriter.function_uses():  # they are known only after a first pass
         rewriter = _Rewriter(script, commands, functions)
         rewriter.add_list(pipelines, _Use.RESULT)
-    return _options(commands, is_bash=is_bash) + rewriter.insertions.into(script)
+    ending = _EXIT_IF_NOTED if rewriter.notes_failures and is_whole else ""
+    return _options(commands, is_bash=is_bash) + rewriter.insertions.into(script) + ending
 
 
 def can_stop_early(script: str) -> bool:
@@ -110,7 +114,8 @@ def can_stop_early(script: str) -> bool:
         return False
     if not is_chain(pipelines, "&&") and not is_chain(pipelines, "||"):
         return True
-    return is_alarm(pipelines) or not all(_is_one_command([it]) for it in pipelines)
+    has_message = is_alarm(pipelines) or announces_failure(pipelines[-1:])
+    return has_message or not all(_is_one_command([it]) for it in pipelines)
 
 
 def _is_one_command(pipelines: list[Pipeline]) -> bool:
@@ -139,6 +144,7 @@ class _Rewriter:
     ) -> None:
         """`functions` has those whose status is known not to be tested."""
         self.insertions = Insertions()
+        self.notes_failures = False
         self._script = script
         self._commands = commands
         self._functions = functions
@@ -204,16 +210,28 @@ class _Rewriter:
     ) -> None:
         """Add pipelines that `&&` and `||` connect."""
         *earlier, last = statement
+        if len(earlier) == 1 and earlier[0].then == "||" and use is not _Use.TESTED:
+            self._add_tested(earlier[0], handler=[] if earlier[0].is_negated else [last])
+            self._add_pipeline(last, _Use.TESTED if last.is_negated else use, is_read=is_read)
+            return
         is_foreseen = any(it.program in _LEAVES for it in all_commands([last]))
         is_sequence = use is _Use.IGNORED and is_chain(statement, "&&") and not is_foreseen
         for pipeline in earlier:
-            is_step = not pipeline.is_negated and any(map(is_never_a_test, pipeline.commands))
-            if is_sequence and is_step and not is_check(pipeline.commands[-1]):
+            if is_sequence and not pipeline.is_negated and _is_step(pipeline):
                 self._add_pipeline(pipeline, _Use.RESULT)
                 self.insertions.add(pipeline.end, "; [ $? = 0 ]")  # the options now apply to it
             else:
                 self._add_pipeline(pipeline, _Use.TESTED)
         self._add_pipeline(last, _Use.TESTED if last.is_negated else use, is_read=is_read)
+
+    def _add_tested(self, pipeline: Pipeline, handler: Sequence[Pipeline]) -> None:
+        """Note a failure of the commands if the `handler`, which then runs, only announces it."""
+        if not (_is_step(pipeline) and announces_failure(handler)) or self._has_option_e:
+            self._add_pipeline(pipeline, _Use.TESTED)
+            return
+        self.notes_failures = True
+        with self.insertions.around(pipeline.commands[0].start, "{ ", pipeline.end, _NOTE_FAILURE):
+            self._add_pipeline(pipeline, _Use.TESTED)
 
     def _judges(self, pipeline: Pipeline) -> bool:
         """Whether it stores or tests the previous exit status. To print that is no judgment."""
@@ -297,6 +315,8 @@ class _Rewriter:
             return f"{{ {_HERE} || :; }}"
         if pattern := optional_pattern(command):
             return f'{{ {_HERE} || (set -- {pattern}; [ ! -e "$1" ]); }}'
+        if command.words[:2] == ["git", "commit"]:  # it may have found nothing to commit
+            return f"{{ {_HERE} || git diff --quiet HEAD; }}"
         if command.program == "((" and _CHANGES_NUMBER.search(command.text):
             return f"{{ {_HERE} || :; }}"
         if command.program in (".", "source") and is_setup(command):
@@ -316,8 +336,12 @@ class _Rewriter:
             use = self._functions.get(block.words[1], _Use.TESTED)
         elif block.program in LOOPS and use is _Use.RESULT:
             use = _Use.IGNORED  # that of every round but the last one
-        for condition in block.conditions:
-            self.add_list(condition, _Use.TESTED)
+        if _is_plain_choice(block):
+            [test], then, *otherwise = block.parts
+            self._add_tested(test, handler=then if test.is_negated else [*chain(*otherwise)])
+        else:
+            for condition in block.conditions:
+                self.add_list(condition, _Use.TESTED)
         for body in block.bodies:
             self.add_list(body, use, is_read=is_read)
 
@@ -345,6 +369,18 @@ class _Rewriter:
                 # The shell ignores its status, so stopping would only cut its output short.
                 self.insertions.add(start, "set +e; ")
                 self.add_list(pipelines, _Use.RESULT)
+
+
+def _is_plain_choice(block: Command) -> bool:
+    """Whether it is an `if` with one test, and no round of retries that a success leaves."""
+    if block.program != "if" or len(block.conditions) != 1 or len(block.parts[0]) != 1:
+        return False
+    branches = (it.commands[0] for body in block.bodies for it in body)
+    return not any(it.program in _LEAVES for it in branches)
+
+
+def _is_step(pipeline: Pipeline) -> bool:
+    return any(map(is_never_a_test, pipeline.commands)) and not is_check(pipeline.commands[-1])
 
 
 def _option_e(command: Command) -> str:

@@ -104,6 +104,15 @@ HEALTHY = [
     'for it in a b; do\n  got=$(cat $it)\n  [ "$got" = up ] && break\n  echo up > b\ndone',
     "code=$(crash -w '%{http_code}')\nif [ \"$code\" != 200 ]; then echo restart; fi",
     "mv *.csv . 2>/dev/null\necho next",
+    'cp absent copy || echo "warning: the copy failed"',
+    'cp absent copy || { echo "the copy failed"; cp file copy; }',
+    'cp file copy || echo "the copy failed"',
+    'crash || echo "the test failed"',
+    "for it in absent file; do if cp $it copy; then break; else echo failed; fi; done",
+    (
+        "git init -q .; git config user.name a; git config user.email a@example.com\n"
+        "git commit -q --allow-empty -m one\ngit commit -q -m two >/dev/null\necho next"
+    ),
     "crash && echo ready\necho next",
     "for it in absent file; do cp $it copy && break; done\necho next",
     "set +e\ncp absent copy && echo copied\necho next",
@@ -209,6 +218,21 @@ def test_a_script_that_tests_a_pipe_sees_its_failure(run, script):
 )
 def test_a_last_condition_is_the_result_unless_it_leads_to_an_alarm(run, script, code):
     assert run(strict_script(script, is_bash=True)).returncode == code
+
+
+@SHELLS
+@pytest.mark.parametrize(
+    "script",
+    [
+        'for it in absent file; do cp $it copy || echo "$it failed: $?"; done\necho next # last',
+        'if cp absent copy; then echo OK; else echo "$(date +%Y) FAILED"; fi\necho next\n',
+        "if ! cp absent copy | cat; then echo error; fi",
+    ],
+)
+def test_a_script_that_only_announces_a_failed_copy_goes_on_and_fails(run, shell, script):
+    done = run(strict_script(script, is_bash=shell == "bash"), shell)
+    assert done.returncode == 1
+    assert done.stdout == run(script, "bash -o pipefail").stdout
 
 
 @pytest.mark.parametrize(
