@@ -6,6 +6,8 @@ from io import BytesIO
 import pytest
 from aiohttp import FormData
 
+from croncord.domain.jobs.imported_lines import digest_of
+from croncord.domain.model import script_sha256
 from croncord.operations.jobs import JobsQuery
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, refused
@@ -406,3 +408,16 @@ async def test_a_rejected_dialog_shows_its_error_once_and_leads_back(page_client
     page = await answer.text()
     assert (answer.status, page.count("does not require approval")) == (409, 1)
     assert f'href="{run}">Go back' in page
+
+
+async def test_the_page_of_an_earlier_import_shows_the_line_and_not_its_rewriting(page_client):
+    script = "#!/bin/sh\nflock -E 199 -n lock report\n"
+    origin = {
+        "crontab": "/etc/crontab on n1",
+        "line": "@daily root flock -n lock report",
+        "imported": {"script": digest_of(script_sha256(script))},
+    }
+    await page_client.backend.job("report", script=script, origin=origin)
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/report?tab=settings")
+    assert ("#!/bin/sh\nflock -n lock report\n" in page, "-E 199" in page) == (True, False)
