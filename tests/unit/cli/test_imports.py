@@ -53,7 +53,6 @@ BUDGETS = {
     "source list": (120, SCHEDULES),
     "audit --help": (110, SCHEDULES),
     "discover --help": (130, SCHEDULES),
-    "crontab --help": (210, set()),
     "import --help": (240, set()),
     "mcp --help": (100, SCHEDULES),
 }
