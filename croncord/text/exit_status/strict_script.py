@@ -311,6 +311,10 @@ class _Rewriter:
             return _WAIT_FOR_JOBS
         if use is not _Use.IGNORED or (self._has_option_e and not is_read):
             return ""
+        return self._tolerance(command, is_read=is_read)
+
+    def _tolerance(self, command: Command, *, is_read: bool) -> str:
+        """Return the template for a command that can be healthy with a nonzero exit code."""
         if may_find_nothing(command) and not self._has_option_e:
             return f"{{ {_HERE} || :; }}"
         if pattern := optional_pattern(command):
