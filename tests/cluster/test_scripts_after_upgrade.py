@@ -115,4 +115,6 @@ def test_stored_jobs_get_the_results_of_their_work(tmp_path):
         [last] = node.get("/api/v1/runs?job=steps&limit=1")["items"]
         assert last["error"].startswith("line 2: ls: cannot access '/absent'")
         assert result("chosen") == "succeeded"
+        [plain] = node.post("/api/v1/jobs:import", {"text": "@yearly sh -c 'exit 199'\n"})["items"]
+        assert result(plain["job"]) == "failed"
         assert affected() == {"steps", *lines}

@@ -23,6 +23,7 @@ from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import FinishRuns, RunResult, exit_codes_of
 from croncord.state.state import ClusterState
 from croncord.text.exit_status.guards import NOTHING_TO_DO
+from croncord.text.exit_status.work_result import can_differ
 
 DETAIL_CHARACTERS: Final = 1000
 
@@ -90,11 +91,14 @@ def result_of(
 
 def with_idle_line(state: ClusterState, result: RunResult) -> RunResult:
     """Give a crontab line that a guard or a lock has stopped the result "nothing to do"."""
+    if result.exit_code != NOTHING_TO_DO or result.reason is not None:
+        return result
     run = state.run(result.run_id)
-    if run is None or result.exit_code != NOTHING_TO_DO or result.reason is not None:
+    if run is None:
         return result
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
-    if job is None or crontab_line(job.spec) is None:
+    line = crontab_line(job.spec) if job else None
+    if line is None or not can_differ(line.command, line.shell):  # the code is the work's own
         return result
     return msgspec.structs.replace(result, state=RunState.SUCCEEDED, reason=Reason.NOTHING_TO_DO)
 

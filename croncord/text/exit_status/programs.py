@@ -20,7 +20,8 @@ QUERIES: Final = frozenset(
 _NO_WORK: Final = re.compile(
     r"(?:printf|yes|true|:|seq|test|\[\[?|read|env|printenv|id|whoami|uname|uptime|free|top|who|w"
     r"|last|ls|lsof|du|dmesg|journalctl|crontab -l|systemctl (?:status|is-\S+|list-\S+|--failed)"
-    r"|z?cat|tac|head|tail|sort|uniq|shuf|cut|tr|wc|column|[gm]?awk|sed|diff|cmp)(?: .*)?"
+    r"|z?cat|tac|head|tail|sort|uniq|shuf|cut|tr|wc|column|[gm]?awk|diff|cmp)(?: .*)?"
+    r"|sed(?!.* (?:-[nEr]*i|--in-place))(?: .*)?"
     r"|find(?!.* -(?:delete|exec)).*"
 )
 PASSES_MESSAGES: Final = ("tee", "logger", "systemd-cat", "ts", "mail", "mailx", "sendmail")

@@ -52,6 +52,7 @@ FAILING = {
     "rows=$(crash)\nif [ -z $rows ]; then touch after; fi": (3, 1),
     "cp fil* absent/ 2>/dev/null\ntouch after": (1, 1),
     "crash 2>/dev/null\ntouch after": (3, 1),
+    "sed -i s/a file 2>/dev/null\ntouch after": (1, 1),
     "crash >/dev/null 2>&1\ntouch after": (3, 1),
 }
 """With the exit code and the line."""

@@ -79,6 +79,7 @@ RESULTS = {
     "W=./crash; flock -n free -c \"$W | cat > $(echo log); ./work 'a b'\"": 255,
     "cd absent 2>&-; ./work": None,
     # What follows the work
+    "sed -i q5 file; ./work": 5,
     "./crash > dump; find . -name 'old-*' -delete": 255,
     "./crash || echo failed | cat": 255,
     './crash; echo "exit code $?" >> log': 255,
