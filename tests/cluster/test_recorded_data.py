@@ -106,10 +106,9 @@ class OldFleet(Fleet):
         super().__init__(directory, 1, "--notify-command", f"page={page}")
         self.environment = then(told)
 
-    def __enter__(self):
+    def start_cluster(self) -> None:
         self.nodes[0].start(environment=self.environment)
         self.wait_ready()
-        return self
 
 
 @EACH_RELEASE
