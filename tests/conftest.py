@@ -25,6 +25,11 @@ if sys.dont_write_bytecode:
 # In a container or unit of systemd, the code under test would take itself for the service.
 os.environ.pop("NOTIFY_SOCKET", None)
 
+# The scripts of most tests use the test's own directory, so nodes run them as the user of the tests.
+os.environ["CRONCORD_TRUST_EDITORS"] = "true"
+if os.geteuid() == 0:
+    os.environ |= {"CRONCORD_JOB_USER": "root", "CRONCORD_ALLOW_OTHER_USERS": "true"}
+
 # A shell ignores SIGINT in what it starts with `&`, and children inherit that; the tests of
 # Ctrl-C need programs that can be interrupted.
 signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -44,6 +44,7 @@ from croncord.node.autonomous.ports import LocalHost, LocalRunner
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.orphaned_attempt import plain_result
 from croncord.node.process.runner import BEGINNING_SECONDS
 from croncord.node.process.supervision import STORE_SECONDS, process_end
@@ -346,7 +347,12 @@ class Workers:
         authority = directory / "tls" / "ca.pem"
         self.tls = caller.verifying_context(authority) if authority.exists() else None
         probe = VitalsProbe(
-            name="", version=__version__, directory=directory, clock=CLOCK, groups=NO_GROUPS
+            users=JobUsers(),
+            name="",
+            version=__version__,
+            directory=directory,
+            clock=CLOCK,
+            groups=NO_GROUPS,
         )
         self.vitals = replace(
             probe.measure(0, 0),

@@ -19,6 +19,7 @@ from pathlib import Path
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.runner import ProcessRunner
 from croncord.protocol.ports import LaunchRequest, LogKey
 
@@ -35,7 +36,7 @@ def script(size: int) -> bytes:
 async def under_shims(root: Path, size: int, jobs: int) -> float:
     """Seconds until the output of so many runs is closed in the store; each must have all of it."""
     store = await LogStore.start(root / "logs")
-    runner = ProcessRunner(root / "runs", store, SystemClock())
+    runner = ProcessRunner(root / "runs", store, SystemClock(), users=JobUsers())
     await runner.start()
     orders = [
         LaunchRequest(

@@ -27,6 +27,7 @@ from croncord.clock import SystemClock
 from croncord.domain.runs.record import LogInfo, run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.process import launcher
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.runner import ProcessRunner
 from croncord.protocol.ports import LaunchRequest, LogKey
 
@@ -137,7 +138,7 @@ async def bare(count: int, place: Path) -> Cost:
 
 async def under_shim(way: str, count: int, place: Path, logs: object) -> Cost:
     """Run under a shim, to the closed output and the removed directory."""
-    runner = ProcessRunner(place / "runs", logs, SystemClock())  # type: ignore[arg-type]  # Nowhere
+    runner = ProcessRunner(place / "runs", logs, SystemClock(), users=JobUsers())  # type: ignore[arg-type]  # Nowhere
     await runner.start()
     try:
 

@@ -9,6 +9,7 @@ BACKUPS_MARK: Final = ".croncord"
 """In a backup directory that the node created. Without it, `backups` may be the jobs' `~/backups`."""
 JOB_HOME: Final = "job-home"
 JOB_HOME_RECORD: Final = "job-home.json"
+UNIX_USERS: Final = "unix-users.json"
 RUNS: Final = "runs"
 VAULT_STATE: Final = "vault.json"
 AUTONOMOUS_STORE: Final = "autonomous.journal"
@@ -50,6 +51,7 @@ _HOST_FILES: Final = (
     BACKUPS,
     JOB_HOME,
     JOB_HOME_RECORD,
+    UNIX_USERS,
     RUNS,
     *AUTONOMOUS_FILES,
 )

@@ -109,6 +109,26 @@ SETTING_GROUPS: Final = MappingProxyType({
             "program that notification channels may run on this node, with an absolute path",
         ),
     ),
+    "Unix users": (
+        Setting(
+            "job_user", "USER", "user of the jobs that name none; a node that is not root can only use its own",
+            "`croncord` for root, which the node creates, or the former service user of an upgraded host",
+        ),
+        Setting(
+            "allow_other_users", "",
+            "whether admins and grants may run jobs as any user of this host, including root, and adopt its cron jobs",
+            "false, or true on an upgraded host whose node ran as root",
+        ),
+        Setting(
+            "trust_editors", "",
+            "accept that everyone who can edit a job gets the cluster's keys, on a member that cannot keep them from "
+            "its jobs; otherwise only admins can put a job there",
+        ),
+        Setting(
+            "helper_user", "USER", "user that runs the container runtime and the programs of secret_command and notify_command",
+            "the node's user, or the former service user of an upgraded host that has one of these settings",
+        ),
+    ),
     "network": (
         Setting("http", "HOST:PORT", "listen address for the web UI and HTTP API"),
         Setting("raft", "HOST:PORT", "listen address for Raft traffic between nodes"),
@@ -201,7 +221,7 @@ SETTING_GROUPS: Final = MappingProxyType({
     "container jobs": (
         Setting(
             "container_runtime", "",
-            "runtime for jobs that set container.image, which the node runs as its own user; with `none`, it runs no "
+            "runtime for jobs that set container.image; with `none`, it runs no "
             "such jobs",
         ),
         Setting(

@@ -1,5 +1,6 @@
 """Node settings, their defaults, and the key files that they name."""
 
+import os
 from pathlib import Path
 from typing import Literal
 
@@ -28,7 +29,7 @@ from croncord.net.addresses import (
     split_address,
     with_scheme,
 )
-from croncord.storage.file_modes import check_private
+from croncord.storage.file_modes import check_private, user_name
 from croncord.text.parsing import parse_pairs
 
 SECRET_CHARACTERS_MIN = 16
@@ -81,6 +82,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     label: tuple[str, ...] = ()
     max_runs: int = 0
     run_jobs: bool = True
+    job_user: str = ""
+    allow_other_users: bool | None = None
+    trust_editors: bool = False
+    helper_user: str = ""
     host_shutdown_wait_seconds: int | None = None
     shutdown_wait_seconds: int | None = None
     discovery: Literal["off", "read", "adopt"] = "adopt"
@@ -188,6 +193,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         commands = (SECRET_COMMAND + name for name in sorted(self.secret_commands))
         names = self.container_names if enabled[CONTAINERS] else ()
         return (*(name for name, is_enabled in enabled.items() if is_enabled), *commands, *names)
+
+    @property
+    def service_user(self) -> str:
+        """The value of `Node.service_user`, once `with_unix_users` has applied the defaults."""
+        if self.allow_other_users:
+            return "root"
+        return self.job_user or user_name(os.geteuid())
 
     @property
     def security_policy(self) -> SecurityPolicy:

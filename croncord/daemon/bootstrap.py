@@ -33,7 +33,7 @@ from croncord.state.cluster.settings import InitCluster
 from croncord.state.command import Command
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.port import Replica
-from croncord.storage.file_modes import is_own_group, is_shared_by_group, user_name
+from croncord.storage.file_modes import is_own_group, is_shared_by_group
 from croncord.storage.private_file import write_private
 from croncord.text.os_errors import cannot_listen, os_error_text
 
@@ -269,7 +269,7 @@ class NodeRegistration:
             max_runs=settings.max_runs,
             runs_jobs=settings.run_jobs,
             capabilities=settings.capabilities,
-            service_user=user_name(os.geteuid()),
+            service_user=settings.service_user,
             joined_at=now,
             changed_at=now,
         )

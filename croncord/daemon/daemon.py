@@ -63,6 +63,7 @@ from croncord.daemon.recovery.damage import (
 from croncord.daemon.renewal import Renewal
 from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
+from croncord.daemon.unix_users import exposure
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.errors import CronCordError, DuplicateMember, NodeRemoved
@@ -417,6 +418,7 @@ class Daemon(BackgroundTasks):
         execution = build_execution(
             settings,
             unit=repair_host(),
+            exposure=exposure(settings),
             replica=replica,
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=is_adopted_on(replica.state, settings.name, run.job_id)

@@ -24,7 +24,8 @@ from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, reexec_process
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.setup import service_unit
-from croncord.daemon.setup.ownership import check_not_started_by_root, checked_place_of
+from croncord.daemon.setup.ownership import checked_place_of
+from croncord.daemon.unix_users import set_up_unix_users
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
 from croncord.node.host.systemd import START_WAIT_SECONDS, MountWait
@@ -109,7 +110,7 @@ def _argparse_options(setting: Setting) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments. An omitted option is None, and overrides nothing."""
     if setting.name == "log_audit_entries":  # it has no `--no-` form
         return {"action": "store_true", "default": None}
-    if setting.kind is bool:
+    if setting.kind in (bool, bool | None):
         return {"action": argparse.BooleanOptionalAction}
     if setting.choices:
         return {"choices": setting.choices, "type": str.lower}
@@ -141,10 +142,10 @@ def _serve(args: argparse.Namespace) -> int:
 
 def _run_node(args: argparse.Namespace) -> int:
     faulthandler.enable()  # print tracebacks when the watchdog sends SIGABRT
+    os.umask(0o077)  # jobs can enter the data directory
     _wait_for_mounts()
     try:
-        settings = read_settings(args)
-        check_not_started_by_root(settings.data_dir, sys.argv[1:])
+        settings = _prepare_unix_users(args)
         check_digest_encoding()
     except ConfigError as error:
         return _report_fatal(error)
@@ -168,6 +169,11 @@ def _run_node(args: argparse.Namespace) -> int:
         # systemd treats an exit before READY=1 as a failed start, even with a success status.
         ServiceManager.from_environment(environment, os.getpid()).ready()
     return status
+
+
+def _prepare_unix_users(args: argparse.Namespace) -> Settings:
+    """Return the settings, once this process and the node's files have their users."""
+    return set_up_unix_users(read_settings(args))
 
 
 def _wait_for_mounts() -> None:

@@ -40,6 +40,7 @@ from croncord.daemon.data_dir import (
 )
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
+from croncord.daemon.unix_users import exposure
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.expiry import Expiry
 from croncord.domain.feature_level import LEVEL
@@ -57,7 +58,7 @@ from croncord.protocol.ports import LogKey, Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed
 from croncord.state.cluster.nodes import PutNode, RemoveNode
-from croncord.storage.file_modes import chown_hint, user_name
+from croncord.storage.file_modes import chown_hint
 from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import ca_expiries, calling_context, verifying_context
 from croncord.tls.file_watch import FileWatch
@@ -217,6 +218,7 @@ class Worker:
         self._execution = build_execution(
             settings,
             unit=repair_host(),
+            exposure=exposure(settings) if self._has_cluster_secret else "",
             replica=self._attachment,
             skip_cause=lambda run: why_left_to_host(
                 settings, run, is_adopted=run.job_id in self._attachment.adopted_jobs
@@ -280,11 +282,14 @@ class Worker:
             stored.unlink(missing_ok=True)
         return given is None
 
+    @property
+    def _has_cluster_secret(self) -> bool:
+        return bool(self._credentials.cluster_secret or self._settings.accept_secret_file)
+
     def _measure(self, running_runs: int, applied_index: int) -> Vitals:
-        has_secret = self._credentials.cluster_secret or self._settings.accept_secret_file
         vitals = self._probe.measure(running_runs, applied_index)
         return msgspec.structs.replace(
-            vitals, has_cluster_secret=bool(has_secret), expiries=self._expiries
+            vitals, has_cluster_secret=self._has_cluster_secret, expiries=self._expiries
         )
 
     async def run(self) -> int:
@@ -370,7 +375,7 @@ class Worker:
                     boot=boot_id(),
                     max_runs=settings.max_runs,
                     capabilities=settings.capabilities,
-                    service_user=user_name(os.geteuid()),
+                    service_user=settings.service_user,
                     joined_at=now,
                     changed_at=now,
                 )

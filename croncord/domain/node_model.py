@@ -56,7 +56,9 @@ class Node(Value, frozen=True, kw_only=True):
     capabilities: tuple[str, ...] = ()
     """What its settings enable: see `croncord.domain.capabilities`."""
     service_user: str = ""
-    """The Unix user of its daemon; empty until it has reported one."""
+    """Its `--run-as`: root if it allows other users, otherwise the user of all its jobs.
+
+    Empty until it has reported one."""
     joined_at: datetime
     changed_at: datetime
 

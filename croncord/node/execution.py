@@ -24,6 +24,7 @@ from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import configured_files
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import boot_id
 from croncord.protocol.ports import ScriptOutputs, SecretStores, Vault
@@ -64,6 +65,7 @@ def build_execution(
     settings: Settings,
     *,
     unit: OwnUnit,
+    exposure: str,
     replica: ReplicatedState,
     logs: ScriptOutputs,
     clock: Clock,
@@ -82,17 +84,20 @@ def build_execution(
 ) -> Execution:
     """Connect the components. The caller opens the journal, and starts and stops the others.
 
-    `Agent`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the last four.
+    `Agent`, `JobUsers`, `LocalHost` and `VitalsProbe` describe the arguments. Only a member has the
+    last four.
     """
     runs = settings.data_dir / RUNS
     mounts = MountWait()
     groups = find_home(
         label_of(runs), is_service=unit.is_main, may_move=unit.is_main and not unit.fault
     )
+    users = JobUsers.of(settings, exposure)
     runner = ProcessRunner(
         runs,
         logs,
         clock,
+        users=users,
         groups=groups,
         containers=container_settings(settings, os.environ),
         node_files=configured_files(settings),
@@ -102,7 +107,7 @@ def build_execution(
     if (settings.data_dir / AUTONOMOUS_STORE).exists():
         EndedAttempts(runs).keep_room()  # opening the journal needs space too
     journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
-    scans = ScanProcesses()
+    scans = ScanProcesses(users)
     files = FileWatcher(
         name=settings.name, replica=replica, clock=clock, offset=offset, check=scans.check
     )
@@ -114,6 +119,7 @@ def build_execution(
         groups=groups,
         progress=runner.progress,
         script_seconds=runner.script_seconds,
+        users=users,
         requested_users=runner.requested_users,
         awaited_files=files.statuses,
         clock_offset_ms=offset,

@@ -4,6 +4,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER
+
 NAMES_BYTES_MAX: Final = 8192
 _NAME_CHARACTERS_MAX: Final = 300
 
@@ -15,23 +17,33 @@ class UserFault(NamedTuple):
     remedy: str
 
 
-_NOT_ROOT: Final = UserFault(
+NOT_ROOT: Final = UserFault(
     "the daemon does not run as root",
-    "Run the daemon as root (`croncord service --run-as root` on that host; see "
-    "/docs/operate/systemd#service-user in the manual), or change the job's user or target.",
+    "Start that node as root and allow other users (see /docs/operate/systemd#unix-users in the "
+    "manual), or change the job's user or target.",
 )
-_NOT_PERMITTED: Final = UserFault(
-    "the daemon is not permitted to switch users",
-    "Give the daemon CAP_SETUID and CAP_SETGID, or change the job's user or target.",
+NOT_ALLOWED: Final = UserFault(
+    "the host does not allow other users",
+    "Run `croncord service --run-as root` on that host, or start its node with "
+    "--allow-other-users. Or change the job's user or target.",
 )
 _MISSING: Final = UserFault(
     "that user does not exist there", "Create the user, or change the job's user or target."
 )
-_NOT_GRANTED: Final = UserFault(
-    "that is the daemon's user, and the job was saved with a grant that does not name it",
-    "Change the job's user, or ask an admin to add it to the grant's `run_as` and save the job again.",
+NOT_GRANTED: Final = UserFault(
+    "that user is root, and the job was saved with a grant that does not name root",
+    "Change the job's user, or ask an admin to add root to the grant's `run_as` and save the job again.",
 )
 ROOT_NAMES: Final = ("root", "0")
+
+
+def exposed(exposure: str) -> UserFault:
+    """Return the fault of a member whose jobs get the cluster's keys."""
+    return UserFault(
+        f"{exposure}, so a job there gets the cluster's keys, and only an admin may save one",
+        "Ask an admin to save the job, or choose other nodes. The node's owner can start it as "
+        "root, or accept this with the setting trust_editors.",
+    )
 
 
 class UnixUsers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -42,28 +54,35 @@ class UnixUsers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     own: str
-    """The daemon's user."""
+    """The user of jobs that name none."""
+    is_root: bool = False
+    """Whether the daemon is root."""
     can_switch: bool = False
+    """Whether jobs may name other users."""
+    exposure: str = ""
+    """See `JobUsers`."""
     usable: str | None = None
-    """All other users that it can run as; None if they cannot be listed, as with LDAP."""
+    """All users that it can run as; None if they cannot be listed, as with LDAP."""
     missing: str = ""
     """Users that recent runs needed and that do not exist."""
 
     def fault(self, user: str, *, needs_own_user: bool = False) -> UserFault | None:
-        """Predict why `job_account` rejects a user. None also if that is unknown."""
-        if user in ("", self.own):
-            return _NOT_GRANTED if needs_own_user else None
+        """Predict why `JobUsers.account` rejects a user. None also if that is unknown."""
+        if user in ("", DEFAULT_JOB_USER, self.own):
+            return exposed(self.exposure) if needs_own_user and self.exposure else None
         if _has(self.usable or "", user):
             return None
         if not self.can_switch:
-            return _NOT_PERMITTED if self.own in ROOT_NAMES else _NOT_ROOT
+            return NOT_ALLOWED if self.is_root else NOT_ROOT
         return _MISSING if self.usable is not None or _has(self.missing, user) else None
 
     def bounded(self, size: int = NAMES_BYTES_MAX) -> "UnixUsers":
         """Drop each list of more than `size` bytes: a partial list would exclude valid users."""
         return UnixUsers(
             own=self.own[:_NAME_CHARACTERS_MAX],
+            is_root=self.is_root,
             can_switch=self.can_switch,
+            exposure=self.exposure[:_NAME_CHARACTERS_MAX],
             usable=self.usable if len((self.usable or "").encode()) <= size else None,
             missing=self.missing if len(self.missing.encode()) <= size else "",
         )

@@ -12,7 +12,7 @@ import pytest
 from croncord.domain.model import Container
 from croncord.node.executors.container_groups import check_process_groups
 from croncord.node.executors.container_options import ContainerSettings, create_arguments
-from croncord.node.process.launch_spec import Account
+from croncord.node.process.job_users import Account
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
 from tests.support.nodes.fleet import HANG_SECONDS, Fleet

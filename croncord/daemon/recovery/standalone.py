@@ -27,6 +27,7 @@ from croncord.daemon.recovery.advice import Advice
 from croncord.daemon.recovery.damage import check_essential_files, wait_for_intact_members
 from croncord.daemon.renewal import load_tls, node_tls
 from croncord.daemon.setup.config_check import check_address
+from croncord.daemon.unix_users import exposure
 from croncord.daemon.watchdog import Watchdog
 from croncord.daemon.worker import DRAIN_SECONDS
 from croncord.errors import ConfigError
@@ -147,6 +148,7 @@ async def run_jobs(
     )
     execution = build_execution(
         settings,
+        exposure=exposure(settings),
         unit=repair_host(),
         replica=cluster,
         logs=RemoteLogs(cluster),

@@ -5,7 +5,7 @@ import importlib
 import os
 import pwd
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -89,20 +89,6 @@ def other_service_user(data_dir: Path) -> pwd.struct_passwd | None:
         return None
     user = service_user(data_dir) if owner != 0 else None
     return user if user and user.pw_uid == owner else None
-
-
-def check_not_started_by_root(data_dir: Path, arguments: Sequence[str]) -> None:
-    """Raise ConfigError if root manually starts the node of a non-root service."""
-    if "NOTIFY_SOCKET" in os.environ or owner_of(data_dir).pw_uid == 0:
-        return
-    if user := other_service_user(data_dir):
-        as_user = ["runuser", "-u", user.pw_name, "--"]
-        command = shlex.join([*as_user, "croncord", *arguments, "--data-dir", str(data_dir)])
-        raise ConfigError(
-            f"{data_dir} belongs to {user.pw_name}, the user of croncord.service, who could not use "
-            "the files that root creates there",
-            hint=f"Start the service with `systemctl start croncord`, or run: {command}",
-        )
 
 
 def check_access(data_dir: Path) -> None:

@@ -16,6 +16,8 @@ from croncord.domain.repository_webhook import RepositoryHook
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
 ANY_USER: Final = "*"
 """In `run_as`: every user, including root and the daemon's user."""
+DEFAULT_JOB_USER: Final = "croncord"
+"""In `user` and `run_as`: each host's user for jobs that name none, which usually has this name."""
 Role = Literal["viewer", "operator", "admin"]
 JobRole = Literal["viewer", "operator"]
 Scope = Literal["read", "plan", "run", "approve", "edit", "admin"]

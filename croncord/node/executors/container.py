@@ -36,6 +36,7 @@ from croncord.node.helper_environment import helper_environment
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
+from croncord.node.process.job_users import Account, JobUsers, find_account
 from croncord.node.process.launcher import Answer
 from croncord.node.process.script import prepare_script
 from croncord.node.process.shim_code import copy_code, python_forker
@@ -69,6 +70,7 @@ class ContainerExecutor:
         self,
         runs: Path,
         settings: ContainerSettings,
+        users: JobUsers,
         pace: FifoThrottle,
         unfinished: Callable[[], Iterable[LogKey]],
     ) -> None:
@@ -77,6 +79,7 @@ class ContainerExecutor:
         self._settings = settings
         self._runtime = Runtime(settings.runtime, dict(settings.cli_environment), CALL_SECONDS)
         self._unfinished = unfinished
+        self._users = users
         self._pace = pace
         self._volume_checks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = (
             WeakValueDictionary()
@@ -156,8 +159,8 @@ class ContainerExecutor:
             ) from None
 
     def _draw_up(self, request: LaunchRequest, now_ms: int) -> _Prepared:
-        account = _job_account(request)
-        owner = launch_spec.find_account("")
+        account = _job_account(self._users, request)
+        owner = find_account("")
         script = prepare_script(request)
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
         files = launch_spec.named_files(request)
@@ -245,9 +248,9 @@ class ContainerExecutor:
         self._runtime.remove(name)
 
 
-def _job_account(request: LaunchRequest) -> launch_spec.Account:
+def _job_account(users: JobUsers, request: LaunchRequest) -> Account:
     try:
-        return launch_spec.job_account(request.user, needs_own_user=request.needs_own_user)
+        return users.account(request.user, needs_own_user=request.needs_own_user)
     except rundir.StartRefused as error:
         if request.needs_own_user:
             raise

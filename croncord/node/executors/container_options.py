@@ -33,7 +33,7 @@ from croncord.protocol.ports import LaunchRequest, LogKey
 
 if TYPE_CHECKING:
     from croncord.config.settings import Settings
-    from croncord.node.process.launch_spec import Account
+    from croncord.node.process.job_users import Account
 
 _PROXIES: Final = tuple(
     spelling

@@ -16,7 +16,7 @@ from croncord.domain.jobs.container_rules import Volume, parse_volume
 from croncord.node.shim.rundir import StartRefused
 
 if TYPE_CHECKING:
-    from croncord.node.process.launch_spec import Account
+    from croncord.node.process.job_users import Account
 
 
 class NodeMount(NamedTuple):

@@ -8,6 +8,7 @@ from croncord.node.process import launch_spec
 from croncord.node.process.cgroup_root import CgroupRoot
 from croncord.node.process.forker import Meta
 from croncord.node.process.job_home import JobHome
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.launcher import Answer, Launcher, plan_of
 from croncord.node.process.supervision import Supervision
 from croncord.node.shim.rundir import StartRefused
@@ -16,9 +17,15 @@ from croncord.protocol.ports import LaunchRequest
 
 class ProcessExecutor:
     def __init__(
-        self, home: JobHome, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
+        self,
+        home: JobHome,
+        users: JobUsers,
+        groups: CgroupRoot,
+        launcher: Launcher,
+        pace: FifoThrottle,
     ) -> None:
         self._home = home
+        self._users = users
         self._groups = groups
         self._launcher = launcher
         self._pace = pace
@@ -35,7 +42,9 @@ class ProcessExecutor:
         A compiled shim is forked while the directory is written. A Python shim is requested after.
         """
         runs = supervision.directory.parent
-        draft = launch_spec.draw_up(runs, request, now_ms, self._home, self._groups)
+        draft = launch_spec.draw_up(
+            runs, request, now_ms, self._home, self._users, groups=self._groups
+        )
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
         with self._launcher.ask_ahead(draft.directory, cgroup, plan) as compiled:

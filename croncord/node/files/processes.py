@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.node.process.launch_spec import job_account
+from croncord.node.process.job_users import JobUsers
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.file_checks import JobWatch, Listing
 
@@ -35,7 +35,8 @@ _Answer = asyncio.Future[Sequence[Listing]]
 class _Scanner:
     """One process and its unanswered requests. Those of one loop iteration form a batch."""
 
-    def __init__(self, user: str, *, needs_own_user: bool) -> None:
+    def __init__(self, users: JobUsers, user: str, *, needs_own_user: bool) -> None:
+        self._users = users
         self._unsent: list[tuple[int, JobWatch]] = []
         self._has_unsent = asyncio.Event()
         self._unanswered: dict[int, tuple[JobWatch, _Answer]] = {}
@@ -71,14 +72,16 @@ class _Scanner:
     async def _run(self, user: str, *, needs_own_user: bool) -> str:
         """Serve requests, and return the status of those that got no answer."""
         try:
-            account = await asyncio.to_thread(job_account, user, needs_own_user=needs_own_user)
+            account = await asyncio.to_thread(
+                self._users.account, user, needs_own_user=needs_own_user
+            )
             await self._serve(
                 (account.uid, account.gid, *account.groups) if account.is_other else ()
             )
         except StartRefused:
             return "user_refused"
         except (OSError, ValueError, msgspec.DecodeError) as error:
-            log.warning("cannot check files as %s: %s", user or "the daemon's user", error)
+            log.warning("cannot check files as %s: %s", user or "the job user", error)
         finally:
             self.is_open = False
         return "failed"
@@ -126,7 +129,8 @@ class _Scanner:
 
 
 class ScanProcesses:
-    def __init__(self) -> None:
+    def __init__(self, users: JobUsers) -> None:
+        self._users = users
         self._current: dict[tuple[str, bool], _Scanner] = {}
         self._tasks: set[asyncio.Task[str]] = set()
 
@@ -135,7 +139,9 @@ class ScanProcesses:
         scanner = self._current.get(key)
         if scanner is None or not scanner.is_open:
             self._current = {user: it for user, it in self._current.items() if it.is_open}
-            scanner = self._current[key] = _Scanner(watch.user, needs_own_user=watch.needs_own_user)
+            scanner = self._current[key] = _Scanner(
+                self._users, watch.user, needs_own_user=watch.needs_own_user
+            )
             self._tasks.add(scanner.task)
             scanner.task.add_done_callback(self._tasks.discard)
         return scanner.check(watch)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.node.process.job_users import JobUsers
 from croncord.protocol.unix_users import UnixUsers
 from croncord.storage.file_modes import user_name
 
@@ -31,12 +32,15 @@ class UserProbe:
     A change to `/etc/passwd` is reported within a few seconds, and other changes within a minute.
     """
 
-    def __init__(self, clock: Clock, requested: Callable[[], Collection[str]]) -> None:
+    def __init__(
+        self, clock: Clock, rules: JobUsers, requested: Callable[[], Collection[str]]
+    ) -> None:
         """Make the first lookup. `requested` returns the users of recent runs."""
         self._clock = clock
+        self._rules = rules
         self._requested = requested
         self._inputs = self._current_inputs()
-        self._users = find_users(requested())
+        self._users = find_users(rules, requested())
         self._thread: threading.Thread | None = None
 
     def latest(self) -> UnixUsers:
@@ -54,7 +58,7 @@ class UserProbe:
         return self._users
 
     def _refresh(self, requested: Collection[str]) -> None:
-        self._users = find_users(requested)
+        self._users = find_users(self._rules, requested)
 
     def _current_inputs(self) -> object:
         try:
@@ -65,10 +69,10 @@ class UserProbe:
         return version, frozenset(self._requested()), self._clock.monotonic() // INTERVAL_SECONDS
 
 
-def find_users(requested: Collection[str]) -> UnixUsers:
+def find_users(rules: JobUsers, requested: Collection[str]) -> UnixUsers:
     """List the local users, and look up the `requested` ones by name. Blocks."""
-    own_uid = os.geteuid()
-    can_switch = own_uid == 0 and _may_set_ids()
+    own = rules.default or user_name(os.geteuid())
+    can_switch = rules.allows_others
     listed = pwd.getpwall() if _has_only_local_users() else []
     # Only ASCII names are valid in a job, and others may not be encodable.
     uids = {it.pw_name: it.pw_uid for it in listed if it.pw_name.isascii()}
@@ -78,10 +82,12 @@ def find_users(requested: Collection[str]) -> UnixUsers:
             uids[name] = pwd.getpwnam(name).pw_uid
         except KeyError:
             missing.append(name)
-    usable = " ".join(name for name, uid in uids.items() if can_switch or uid == own_uid)
+    usable = " ".join(name for name, uid in uids.items() if can_switch or uid == uids.get(own))
     return UnixUsers(
-        own=user_name(own_uid),
+        own=own,
+        is_root=os.geteuid() == 0,
         can_switch=can_switch,
+        exposure=rules.exposure,
         usable=usable if listed or not can_switch else None,
         missing=" ".join(missing),
     ).bounded()
@@ -96,7 +102,10 @@ def _has_only_local_users() -> bool:
     return _LOCAL_SOURCES.issuperset(sources) and "\n+" not in f"\n{_text(PASSWD)}"
 
 
-def _may_set_ids() -> bool:
+def may_switch_users() -> bool:
+    """Return False also for root in a container or unit that lacks the capabilities."""
+    if os.geteuid() != 0:
+        return False
     found = re.search(r"^CapEff:\s*([0-9a-f]+)", _text(STATUS), re.MULTILINE)
     return found is None or int(found[1], 16) & _SETGID_AND_SETUID == _SETGID_AND_SETUID
 

@@ -14,6 +14,7 @@ from croncord.node.host.boots import Boots
 from croncord.node.host.pressure import Resources, pressure
 from croncord.node.host.user_probe import UserProbe
 from croncord.node.process.cgroup_root import CgroupRoot
+from croncord.node.process.job_users import JobUsers
 from croncord.protocol.capability_faults import MOUNTS, UNIT, UNRECORDED
 from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.vitals import Vitals
@@ -37,6 +38,7 @@ class VitalsProbe:
         directory: Path,
         clock: Clock,
         groups: CgroupRoot,
+        users: JobUsers,
         progress: Callable[[], dict[str, float]] = dict,
         script_seconds: Callable[[], dict[str, float]] = dict,
         requested_users: Callable[[], Collection[str]] = tuple,
@@ -70,7 +72,7 @@ class VitalsProbe:
         self._certificate_end = certificate_end
         self._name = name
         self._version = version
-        self._users = UserProbe(clock, requested_users)
+        self._users = UserProbe(clock, users, requested_users)
         self.boots = Boots(clock)
         self.withheld = ""
         """A phrase that says why the node takes no new runs, apart from resource pressure."""

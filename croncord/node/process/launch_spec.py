@@ -8,7 +8,6 @@ import errno
 import json
 import os
 import posixpath
-import pwd
 import shlex
 import shutil
 import subprocess
@@ -21,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.process.job_home import JobHome
+from croncord.node.process.job_users import FALLBACK_SHELL, Account, JobUsers, can_enter, permits
 from croncord.node.process.script import prepare_script
 from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.node.shim import rundir
@@ -30,70 +30,11 @@ from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.log_frames import END, encode_frame
 from croncord.protocol.ports import LaunchRequest, LogKey
 
-_FALLBACK_HOME: Final = "/"
-_FALLBACK_SHELL: Final = "/bin/sh"
 _CRONS_DIRECTORY: Final = Path("/var/spool/cron")
 _RUN_SERVICE: Final = {
     "CRONCORD_PYTHON": sys.executable,
     "CRONCORD_RUN_SERVICE": str(Path(__file__).parents[1] / "host/systemd_service.py"),
 }
-_NO_SHELLS = frozenset({"", "/usr/sbin/nologin", "/sbin/nologin", "/bin/false", "/usr/bin/false"})
-
-
-class Account(NamedTuple):
-    """A user account on this host."""
-
-    name: str
-    home: str
-    shell: str
-    uid: int
-    gid: int
-    groups: tuple[int, ...]
-    is_other: bool
-    """Whether the script's process must switch users."""
-
-
-def find_account(user: str) -> Account:
-    """Look up an account; an empty name means this process's own user.
-
-    May query a directory service, so do not call it on the event loop. Raises StartRefused if the
-    user does not exist or this process may not switch users.
-    """
-    own_uid = os.geteuid()
-    try:
-        entry = pwd.getpwnam(user) if user else pwd.getpwuid(own_uid)
-    except KeyError:
-        if user:
-            raise StartRefused(f"the user {user} does not exist on this node") from None
-        # A container may run under a UID that has no name.
-        own = str(own_uid)
-        return Account(own, _FALLBACK_HOME, _FALLBACK_SHELL, own_uid, os.getegid(), (), False)
-    is_other = entry.pw_uid != own_uid
-    if is_other and own_uid != 0:
-        raise StartRefused(
-            f"CronCord is not running as root on this node, so it cannot run a script as {user}"
-        )
-    return Account(
-        name=entry.pw_name,
-        home=entry.pw_dir or _FALLBACK_HOME,
-        shell=_FALLBACK_SHELL if entry.pw_shell in _NO_SHELLS else entry.pw_shell,
-        uid=entry.pw_uid,
-        gid=entry.pw_gid,
-        groups=tuple(os.getgrouplist(entry.pw_name, entry.pw_gid)) if is_other else (),
-        is_other=is_other,
-    )
-
-
-def job_account(user: str, *, needs_own_user: bool) -> Account:
-    """Like `find_account`, within the job's rights."""
-    account = find_account(user)
-    if needs_own_user and not (account.is_other and account.uid):
-        raise StartRefused(
-            f"{account.name} is root or the daemon's user on this node, and the job was saved with "
-            "a grant that does not name that user. Set another `user`, or ask an admin to add it "
-            "to the grant's `run_as` and save the job again."
-        )
-    return account
 
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -142,6 +83,8 @@ def draw_up(
     request: LaunchRequest,
     prepared_ms: int,
     job_home: JobHome,
+    users: JobUsers,
+    *,
     groups: CgroupRoot = NO_GROUPS,
 ) -> Draft:
     """Build the launch spec, so that a shim can be requested before it is written.
@@ -150,11 +93,12 @@ def draw_up(
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
-    if request.run_like and os.geteuid() != 0:
+    if request.run_like and not users.allows_others:
         raise StartRefused(
-            "the job has `run_like`, which needs root; run `croncord service --run-as root` here"
+            "the job has `run_like`, which needs a host that allows other users; "
+            "run `croncord service --run-as root` here"
         )
-    account = job_account(request.user, needs_own_user=request.needs_own_user)
+    account = users.account(request.user, needs_own_user=request.needs_own_user)
     account = account._replace(home=job_home.prepare(account.home, account.uid, account.gid))
     prepared = prepare_script(request)
     name = directory_name(request.key)
@@ -365,11 +309,14 @@ def _write(path: str | Path, content: bytes, mode: int) -> None:
 
 
 def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest) -> _Homes:
-    if not account.is_other or _is_open_to_all(runs):
+    if not account.is_other or can_enter(account, runs):
         return _Homes()
-    place = next(filter(_is_open_to_all, usable_temp_dirs(SHARED_MEMORY)), None)
+    places = (it for it in usable_temp_dirs(SHARED_MEMORY) if can_enter(account, it))
+    place = next(places, None)
     if place is None:
-        closed = (str(path) for path in (runs, *runs.parents) if not _is_traversable(path))
+        closed = (
+            str(it) for it in (runs, *runs.parents) if not permits(account, it.stat(), os.X_OK)
+        )
         raise StartRefused(
             f"cannot store the script where the user {account.name} can read it: the user cannot access the data directory, "
             "and no writable temporary directory has free space; "
@@ -424,18 +371,10 @@ def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
                 os.chown(path, account.uid, account.gid)
 
 
-def _is_open_to_all(directory: Path) -> bool:
-    return all(map(_is_traversable, (directory, *directory.parents)))
-
-
-def _is_traversable(directory: Path) -> bool:
-    return bool(directory.stat().st_mode & 0o001)
-
-
 def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
     if request.run_like:
         user = {} if request.run_like == "cron" else {"USER": account.name}
-        usual = {"HOME": account.home, "SHELL": _FALLBACK_SHELL, "LOGNAME": account.name}
+        usual = {"HOME": account.home, "SHELL": FALLBACK_SHELL, "LOGNAME": account.name}
         return usual | user | _own_environment(request)
     # The run record must not claim the default if a secret replaces it.
     path = {} if "PATH" in request.secrets else {"PATH": PATH}

@@ -26,6 +26,7 @@ from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.process.ended_attempts import EndedAttempts
 from croncord.node.process.job_home import JobHome
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.launcher import Launcher
 from croncord.node.process.orphaned_attempt import plain_result
 from croncord.node.process.supervision import Conclusion, Supervision, process_end
@@ -100,6 +101,7 @@ class ProcessRunner:
         logs: ScriptOutputs,
         clock: Clock,
         *,
+        users: JobUsers,
         groups: CgroupRoot = NO_GROUPS,
         containers: "ContainerSettings | None" = None,
         node_files: Iterable[Path] = (),
@@ -113,13 +115,15 @@ class ProcessRunner:
         self._users: dict[str, None] = {}
         self._forker = Launcher(runs)
         home = JobHome(runs, node_files)
-        self._processes: Executor = ProcessExecutor(home, groups, self._forker, self._pace)
+        self._processes: Executor = ProcessExecutor(home, users, groups, self._forker, self._pace)
         self._containers: Executor | None = None
         if containers is not None:
             # Nodes without a container runtime do not load this code.
             from croncord.node.executors.container import ContainerExecutor  # noqa: PLC0415
 
-            self._containers = ContainerExecutor(runs, containers, self._pace, self._unfinished)
+            self._containers = ContainerExecutor(
+                runs, containers, users, self._pace, self._unfinished
+            )
         self._attempts: dict[LogKey, _Attempt] = {}
         self._awaited: dict[LogKey, asyncio.Future[None]] = {}
         """For the local ones among them: done once `wait` was called."""

@@ -37,6 +37,7 @@ from tests.support.backend.scripted_runner import Play, ScriptedMachine, Scripte
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.backend.volatile_journal import VolatileJournal
 from tests.support.manual_clock import ManualClock
+from tests.support.system.unix_users import ANY_USER
 from tests.support.waiting import HANG_SECONDS, eventually, wait_until
 
 NAMES = {1: "stdout", 2: "stderr", 3: "system"}
@@ -128,7 +129,9 @@ class Bench:
         self._count = 0
 
     def fresh_runner(self) -> ProcessRunner:
-        return ProcessRunner(self.runs, self.logs, SystemClock(), groups=self.groups)
+        return ProcessRunner(
+            self.runs, self.logs, SystemClock(), users=ANY_USER, groups=self.groups
+        )
 
     def gate(self) -> Gate:
         self._count += 1

@@ -20,6 +20,7 @@ from croncord.node.shim import kill, rundir
 from croncord.protocol.log_frames import END, HEADER_BYTES
 from croncord.protocol.ports import LogKey
 from tests import ROOT
+from tests.support.system.unix_users import ANY_USER
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.heavy
@@ -231,7 +232,9 @@ async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_permanen
 ):
     request = bench.request(f"touch {tmp_path}/witness")
     await bench.run("true")
-    launch_spec.write(draft := launch_spec.draw_up(bench.runs, request, 0, JobHome(bench.runs)))
+    launch_spec.write(
+        draft := launch_spec.draw_up(bench.runs, request, 0, JobHome(bench.runs), ANY_USER)
+    )
     path = Path(draft.directory)
     assert rundir.take(str(path), {}), "the daemon takes it first"
     await bench.runner._forker.ask(str(path))()

@@ -47,7 +47,7 @@ NODE = """
         logs = await LogStore.start(data / "logs", node="n1")
         journal = FileJournal(data / "agent" / "notes")
         journal.open()
-        runner = ProcessRunner(data / "runs", logs, clock)
+        runner = ProcessRunner(data / "runs", logs, clock, users=ANY_USER)
         agent = Agent(name="n1", replica=replica, runner=runner, clock=clock,
                       journal=journal, offset=lambda: 0)
         agent_life = asyncio.create_task(agent.run())

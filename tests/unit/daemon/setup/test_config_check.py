@@ -13,7 +13,7 @@ from croncord.__main__ import main
 from croncord.daemon import serve
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.setup.ownership import acting_as, check_not_started_by_root
+from croncord.daemon.setup.ownership import acting_as
 from tests.support.backend.peer_server import free_port
 from tests.support.backend.services import fast_directory
 from tests.support.certificates import NOW, expired, write_files
@@ -164,19 +164,10 @@ def test_root_checks_a_secret_file_as_the_user_of_the_service(service_dir, capfd
 
 
 @needs_root
-@pytest.mark.usefixtures("node_process")
-def test_root_cannot_start_the_node_of_the_service_manually(service_dir, capfd):
-    assert serve_in(service_dir) == 78
-    assert "runuser -u nobody -- croncord" in capfd.readouterr().err
-    assert not list(service_dir.iterdir())
-
-
-@needs_root
 def test_a_service_that_runs_as_root_may_use_the_directory_of_the_package(monkeypatch):
     with fast_directory() as directory:
         data_dir = install_service(directory, monkeypatch, user="root")
         (data_dir / "raft").mkdir(mode=0o700)
-        check_not_started_by_root(data_dir, ["serve"])
         assert serve_in(data_dir, "--check-config") == 0
 
 

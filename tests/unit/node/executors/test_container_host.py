@@ -12,7 +12,7 @@ from croncord.node.executors.container_host import mount_fault, with_node_mounts
 from croncord.node.executors.container_options import ContainerSettings, create_arguments
 from croncord.node.executors.container_runtime import Runtime
 from croncord.node.executors.container_volumes import MountEntry
-from croncord.node.process.launch_spec import find_account
+from croncord.node.process.job_users import find_account
 from croncord.node.shim.rundir import StartRefused
 from tests.support.waiting import HANG_SECONDS
 

@@ -24,7 +24,7 @@ from croncord.node.executors.container_options import (
 )
 from croncord.node.executors.container_variables import READ_PIPED, pass_variables
 from croncord.node.executors.container_volumes import resolve_volume
-from croncord.node.process.launch_spec import Account, find_account
+from croncord.node.process.job_users import Account, find_account
 from croncord.node.shim.rundir import StartRefused
 
 TEAM = Account("team", "/", "/bin/sh", 1000, 1001, (1001, 2000), is_other=True)

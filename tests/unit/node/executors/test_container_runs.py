@@ -31,6 +31,7 @@ from tests.support.system.container_runtimes import (
     on_podman,
     private_runtime,
 )
+from tests.support.system.unix_users import ANY_USER
 from tests.support.waiting import HANG_SECONDS, eventually
 
 pytestmark = [pytest.mark.heavy, pytest.mark.full]
@@ -62,7 +63,9 @@ class Node:
         if self.runner:
             await self.runner.stop()
         runs = self.directory / "runs"
-        self.runner = ProcessRunner(runs, self.logs, SystemClock(), containers=self.settings)
+        self.runner = ProcessRunner(
+            runs, self.logs, SystemClock(), users=ANY_USER, containers=self.settings
+        )
         await self.runner.start()
 
     def request(

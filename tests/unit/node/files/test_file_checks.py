@@ -19,6 +19,7 @@ from croncord.state.state import ClusterState
 from tests.support.builders import NOON
 from tests.support.manual_clock import ManualClock
 from tests.support.system.processes import descendants
+from tests.support.system.unix_users import ANY_USER
 from tests.support.waiting import eventually
 
 
@@ -29,7 +30,7 @@ def watch(path, job="a", **rules):
 
 @pytest.fixture
 async def scans():
-    it = processes.ScanProcesses()
+    it = processes.ScanProcesses(ANY_USER)
     yield it
     await it.stop()
 

@@ -11,6 +11,7 @@ from croncord.daemon.container import shutdown
 from croncord.node.host import systemd
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import NO_GROUPS
+from croncord.node.process.job_users import JobUsers
 from croncord.protocol.capability_faults import fault_checks
 from tests.support.manual_clock import ManualClock
 
@@ -32,6 +33,7 @@ async def test_node_takes_no_runs_until_the_mounts_are_there(jobs, tmp_path):
     jobs |= {"remote-fs.target": "start", "autofs.service": "stop", "other.service": "start"}
     clock, mounts = ManualClock(datetime(2026, 3, 1, tzinfo=UTC)), systemd.MountWait()
     probe = VitalsProbe(
+        users=JobUsers(),
         name="n1",
         version="1",
         directory=tmp_path,

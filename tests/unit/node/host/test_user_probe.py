@@ -6,7 +6,10 @@ import pytest
 
 from croncord.node.host import user_probe
 from croncord.node.host.user_probe import UserProbe, find_users
+from croncord.node.process.job_users import JobUsers
 from tests.support.nodes.fleet import wait_for
+
+OPEN = JobUsers(allows_others=True)
 
 
 @pytest.fixture
@@ -25,8 +28,8 @@ def uids(monkeypatch, tmp_path):
     return uids
 
 
-def rejected(*requested):
-    users = find_users(requested)
+def rejected(*requested, rules=OPEN):
+    users = find_users(rules, requested)
     return [name for name in ("root", "ada", "bob") if users.fault(name)]
 
 
@@ -34,14 +37,15 @@ def test_root_runs_as_every_local_user(uids):
     assert rejected() == ["bob"]
 
 
-def test_another_user_runs_only_as_the_names_of_its_uid(uids):
-    uids["bob"], user_probe.os.geteuid = 54321, lambda: 54321
-    assert rejected() == ["root", "ada"]
+def test_a_host_without_other_users_runs_only_as_the_names_of_its_job_user(uids):
+    uids["bob"] = uids["ada"]
+    assert rejected(rules=JobUsers("ada")) == ["root"]
 
 
 def test_root_without_capabilities_cannot_switch_users(uids):
+    assert user_probe.may_switch_users()
     user_probe.STATUS.write_text("CapEff:\t0000000000000000\n")
-    assert "CAP_SETUID" in find_users(()).fault("ada").remedy
+    assert not user_probe.may_switch_users()
 
 
 @pytest.mark.parametrize(
@@ -62,7 +66,7 @@ def test_a_list_that_is_too_long_excludes_only_requested_users(uids):
 @pytest.mark.parametrize("is_local", [True, False])
 def test_a_user_that_is_created_later_is_reported(uids, is_local):
     clock = SimpleNamespace(monotonic=lambda: 0.0)
-    probe = UserProbe(clock, tuple)
+    probe = UserProbe(clock, OPEN, tuple)
     assert probe.latest().fault("bob")
     uids["bob"] = 1001
     if is_local:

@@ -4,13 +4,21 @@ from datetime import UTC, datetime
 
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import NO_GROUPS
+from croncord.node.process.job_users import JobUsers
 from croncord.protocol.capability_faults import fault_checks
 from tests.support.manual_clock import ManualClock
 
 
 async def test_vitals_are_those_of_this_machine(tmp_path):
     clock = ManualClock(datetime(2026, 3, 1, tzinfo=UTC))
-    probe = VitalsProbe(name="n1", version="1.2", directory=tmp_path, clock=clock, groups=NO_GROUPS)
+    probe = VitalsProbe(
+        users=JobUsers(),
+        name="n1",
+        version="1.2",
+        directory=tmp_path,
+        clock=clock,
+        groups=NO_GROUPS,
+    )
     await clock.advance(5)
     vitals = probe.measure(3, 42)
     assert (vitals.name, vitals.version, vitals.at) == ("n1", "1.2", clock.now())
@@ -23,7 +31,14 @@ async def test_vitals_are_those_of_this_machine(tmp_path):
 
 async def test_unrecorded_runs_are_a_warning_for_a_day(tmp_path):
     clock = ManualClock(datetime(2026, 3, 1, tzinfo=UTC))
-    probe = VitalsProbe(name="n1", version="1.2", directory=tmp_path, clock=clock, groups=NO_GROUPS)
+    probe = VitalsProbe(
+        users=JobUsers(),
+        name="n1",
+        version="1.2",
+        directory=tmp_path,
+        clock=clock,
+        groups=NO_GROUPS,
+    )
     probe.note_unrecorded()
     probe.note_unrecorded()
     await clock.advance(86399)

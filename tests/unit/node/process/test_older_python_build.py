@@ -8,6 +8,7 @@ import pytest
 from croncord.node.process import launch_spec
 from croncord.node.process.job_home import JobHome
 from croncord.node.shim.launch import launch
+from tests.support.system.unix_users import ANY_USER
 
 
 @pytest.fixture
@@ -25,7 +26,7 @@ async def test_its_scripts_are_started_by_a_fork(bench, tmp_path, monkeypatch, o
 
     launch_spec.write(
         written := launch_spec.draw_up(
-            tmp_path, bench.request("echo hi; exit 3"), 0, JobHome(tmp_path)
+            tmp_path, bench.request("echo hi; exit 3"), 0, JobHome(tmp_path), ANY_USER
         )
     )
     monkeypatch.setattr(os, "posix_spawn", refuse)

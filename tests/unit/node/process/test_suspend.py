@@ -8,6 +8,7 @@ import pytest
 from croncord.node.process.job_home import JobHome
 from croncord.node.process.launch_spec import draw_up, write
 from croncord.node.shim import rundir
+from tests.support.system.unix_users import ANY_USER
 
 HOUR_MS = 3_600_000
 SHIM = """
@@ -36,7 +37,7 @@ def test_time_that_the_machine_slept_counts_for_durations_and_time_limits(
     bench_request, tmp_path, script, timeout_seconds, outcome
 ):
     request = bench_request(script, timeout_seconds=timeout_seconds)
-    write(draft := draw_up(tmp_path, request, 0, JobHome(tmp_path)))
+    write(draft := draw_up(tmp_path, request, 0, JobHome(tmp_path), ANY_USER))
     directory = draft.directory
     subprocess.run([sys.executable, "-c", SHIM, directory], check=True, timeout=60)
     result = rundir.read_json(directory, rundir.RESULT)
