@@ -48,6 +48,9 @@ class Rule(Enum):
     IDLE_RUNS = 8, "A run with nothing to do repairs nothing"
     # Without `notify.too_long_seconds`, nothing alerts until the queue is full.
     BLOCKED_QUEUES = 8, "A run that holds up the queue of a `queue_all` job takes too long"
+    # A job without `user` is root on a host that allows other users, any operator may name a user,
+    # and every operator can put a job on a member that cannot keep its keys from it.
+    JOB_USERS = 8, "Only admins and grants choose a job's user, and the default is unprivileged"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -13,7 +13,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import SPARSE
+from croncord.domain.feature_level import SPARSE, since
 from croncord.domain.notifications.model import Notify
 from croncord.text.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 
@@ -455,11 +455,15 @@ class JobRights(Value, frozen=True, kw_only=True):
     """Restrictions on a job that result from the permissions of the users who saved it."""
 
     needs_own_user: bool = False
-    """Nodes refuse to run it as root or as the daemon's user."""
+    """Nodes refuse to run it as root, or where it would get the cluster's keys."""
     foreign_tags: tuple[str, ...] = ()
     """Tags added by a user who has no grant for them. They give no secrets and no reserved nodes."""
     suspended: tuple[str, ...] = ()
     """Names of upstream jobs that no longer start this job or pass anything to it."""
+    kept_root: Annotated[bool, since(8)] = False
+    """Its `user` is root because that was its default. A definition without `user` keeps that."""
+    unprivileged_on: Annotated[tuple[str, ...], since(8)] = ()
+    """With `kept_root`: the nodes on which its default was, and remains, their job user."""
 
     def with_restrictions_of(self, earlier: "JobRights") -> "JobRights":
         return msgspec.structs.replace(
@@ -554,6 +558,9 @@ class Job(Value, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         return self.spec.name
+
+    def user_on(self, node: str) -> str:
+        return "" if node in self.rights.unprivileged_on else self.spec.user
 
 
 def join_names(names: Iterable[str]) -> str:

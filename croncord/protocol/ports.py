@@ -467,7 +467,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Size limit for artifacts in `$CRONCORD_FILES`; None for no such directory."""
     needs_own_user: bool = False
     is_user_implied: bool = False
-    """Whether `user` is root only because that was the default. A container then keeps its own."""
+    """Whether the job has the default of level 7: root where allowed, but a container's own user."""
     """Whether the start is refused if `user` is root or the daemon's user."""
     upstream_files: Path | None = None
     given_files: Path | None = None

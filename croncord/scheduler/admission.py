@@ -43,12 +43,17 @@ class Requirements(msgspec.Struct, frozen=True):
     """The only node that may take the run; empty for any."""
     capabilities: frozenset[str] = NO_CAPABILITIES
     needs_own_user: bool = False
+    unprivileged_on: tuple[str, ...] = ()
     """See `JobRights`."""
 
     @classmethod
     def of(cls, state: ClusterState, job: Job, node: str = "") -> Self:
         capabilities = required_capabilities(job.spec, state.secrets)
-        return cls(job.spec, tags_of(state, job), node, capabilities, job.rights.needs_own_user)
+        rights = job.rights
+        tags = tags_of(state, job)
+        return cls(
+            job.spec, tags, node, capabilities, rights.needs_own_user, rights.unprivileged_on
+        )
 
 
 class Conditions(msgspec.Struct, frozen=True, kw_only=True):
@@ -190,7 +195,8 @@ class Admission:
     def user_fault(self, node: Node, needs: Requirements) -> UserFault | None:
         """Return why the node cannot run the job as its user, if that is known."""
         users = self.known.users.get(node.name)
-        return users.fault(needs.spec.user, needs_own_user=needs.needs_own_user) if users else None
+        user = "" if node.name in needs.unprivileged_on else needs.spec.user
+        return users.fault(user, needs_own_user=needs.needs_own_user) if users else None
 
     def suitable(self, needs: Requirements) -> list[Node]:
         """Return the eligible nodes that can run the job as its user, or all if none can.
@@ -259,6 +265,7 @@ class Admission:
             needs.capabilities,
             needs.spec.user,
             needs.needs_own_user,
+            needs.unprivileged_on,
             target.nodes,
             *target.labels.items(),
         )

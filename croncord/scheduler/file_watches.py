@@ -10,6 +10,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.protocol.file_checks import FileQuery, JobWatch, RunWatch, status_key
 from croncord.scheduler.planner_input import PlannerInput
+from croncord.state.cluster.job_users import user_on
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 from croncord.state.waiting.file_conditions import checks_files
@@ -35,7 +36,7 @@ def watches_of(state: ClusterState, name: str) -> Iterator[JobWatch]:
         yield JobWatch(
             job_id=job.id,
             job_version=job.version,
-            user=job.spec.user,
+            user=user_on(state, job, name),
             needs_own_user=job.rights.needs_own_user,
             newest_wait=max(it.since for it in waits if it and it.since),
             runs=tuple(RunWatch(run.id, tuple(_queries(job, run, name))) for run in oldest),

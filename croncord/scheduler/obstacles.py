@@ -119,7 +119,7 @@ def _fault(admission: Admission, needs: Requirements, node: Node) -> str:
     if refusals := admission.refusals(node, needs):
         return refusals[0].details
     if fault := admission.user_fault(node, needs):
-        return f"unable to run as {needs.spec.user}, because {fault.cause}"
+        return f"unable to run as {needs.spec.user or 'its job user'}, because {fault.cause}"
     if broken := needs.capabilities.intersection(admission.known.faults.get(node.name, ())):
         return f"failing the health check for {join_names(broken)}"
     if node.name == admission.known.leader:

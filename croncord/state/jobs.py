@@ -341,7 +341,9 @@ def _following_own_rename(spec: JobSpec, old: Job | None) -> JobSpec:
 def _rights(old: Job | None, command: PutJob) -> JobRights:
     """Return the saved job's rights. A suspension outlasts a save that was prepared before it."""
     kept = set(command.spec.upstream_jobs).difference(command.resumes)
-    return JobRights(
+    has_same_user = old is not None and old.spec.user == command.spec.user
+    return msgspec.structs.replace(
+        old.rights if old and has_same_user else JobRights(),
         needs_own_user=command.needs_own_user,
         foreign_tags=command.foreign_tags,
         suspended=tuple(name for name in old.rights.suspended if name in kept) if old else (),

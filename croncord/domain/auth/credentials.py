@@ -26,7 +26,8 @@ OPERATOR_SCOPES: Final[frozenset[Scope]] = frozenset({"plan", "run", "approve", 
 """The scopes that need the operator role."""
 Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)]
 SystemUser = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
-SystemUsers = Annotated[tuple[SystemUser, ...], msgspec.Meta(max_length=50)]
+RUN_AS_MAX: Final = 50
+SystemUsers = Annotated[tuple[SystemUser, ...], msgspec.Meta(max_length=RUN_AS_MAX)]
 NodeLabel = Annotated[str, msgspec.Meta(max_length=257, pattern=NODE_LABEL_PATTERN)]
 NodeLabels = Annotated[tuple[NodeLabel, ...], msgspec.Meta(max_length=50)]
 

@@ -197,8 +197,8 @@ def command_warnings(container: Container) -> Iterator[str]:
 def user_warnings(spec: JobSpec) -> Iterator[str]:
     if spec.user and spec.container.user:
         yield (
-            f"The job sets both user and container.user, so its runs fail to start unless {spec.user} "
-            "is the daemon's user and is not root. Remove one of them."
+            f"The job sets both user and container.user, so its runs can fail to start unless "
+            f"{spec.user} is the node's job user. Remove one of them."
         )
 
 
@@ -288,3 +288,8 @@ def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
         yield FieldError(
             "limits.memory_bytes", f"must be at least {MEMORY_BYTES_MIN} (6 MiB) for a container"
         )
+
+
+def reaches_host(container: Container) -> bool:
+    """Return whether a container has a path or the network of its host."""
+    return container.network == "host" or any(it.startswith("/") for it in container.volumes)

@@ -23,9 +23,9 @@ from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import unstarted
 from croncord.node.pace import FifoThrottle
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
+from croncord.state.cluster.job_users import launch_level
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
-from croncord.state.state import ClusterState
 
 LATE_SECONDS: Final = 5.0
 """A start that is later than this, e.g. after a suspend or restart, is first confirmed with the
@@ -160,7 +160,9 @@ class Starter:
             detail = "the run was killed before the script started"
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
         request = msgspec.structs.replace(
-            launch_request(self._replica.state, run, job, self._name, inputs),
+            launch_request(
+                launch_level(self._replica.state, self._name), run, job, self._name, inputs
+            ),
             secrets=self._inputs.secrets(run, job.spec, inputs),
             not_before=self._instant_of(run),
         )
@@ -249,17 +251,17 @@ def head_start_seconds(run: Run) -> float:
     return BURST_HEAD_START_SECONDS if is_in_burst else HEAD_START_SECONDS
 
 
-def launch_request(
-    state: ClusterState, run: Run, job: Job, node: str, inputs: Inputs
-) -> LaunchRequest:
+def launch_request(level: int, run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
+    """`level` comes from `launch_level`."""
     spec = job.spec
+    user = job.user_on(node)
     return LaunchRequest(
         key=LogKey(run.id, run.attempt),
         job_id="" if run.backfill else job.id,
         files_bytes=spec.limits.files_bytes,
         script=spec.script.encode(errors="surrogateescape"),
         line=crontab_line(spec),
-        stops_at_failure=state.has(Rule.STRICT_SCRIPTS),
+        stops_at_failure=level >= Rule.STRICT_SCRIPTS.level,
         environment=attempt_environment(run, job, node, inputs),
         private_environment=inputs.private_environment,
         masked=inputs.masked,
@@ -268,7 +270,8 @@ def launch_request(
         upstream_files=inputs.upstream_files,
         given_files=inputs.given_files,
         working_directory=spec.working_directory,
-        user=spec.user,
+        user=user,
+        is_user_implied=job.rights.kept_root if user else level < Rule.JOB_USERS.level,
         needs_own_user=job.rights.needs_own_user,
         timeout_seconds=spec.timeout_seconds,
         kill_grace_seconds=spec.kill_grace_seconds,

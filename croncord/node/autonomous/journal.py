@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.delegation import Entry, Terms
+from croncord.domain.feature_level import OLDEST_LEVEL
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.record import milliseconds
@@ -43,6 +44,8 @@ class Definition(Value, frozen=True, kw_only=True):
     job: Job | None
     """None if the delegation was recalled before this node learned of it."""
     former: tuple[FormerSchedule, ...] = ()
+    level: int = OLDEST_LEVEL
+    """The cluster's feature level, which decides how the script starts."""
 
 
 class Progress(Value, frozen=True, kw_only=True):

@@ -7,6 +7,8 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final
 
+from msgspec.structs import replace
+
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.delegation import Delegation, Entry
 from croncord.domain.model import Job
@@ -21,6 +23,7 @@ from croncord.node.autonomous.reporter import LOOK_SECONDS, Reporter
 from croncord.node.autonomous.starts import RETRY_SECONDS, LocalStarts
 from croncord.node.task_set import TaskSet
 from croncord.protocol.ports import LogKey
+from croncord.state.cluster.job_users import launch_level
 from croncord.state.delegations.reports import JobReport
 from croncord.state.port import ReplicatedState
 
@@ -220,6 +223,13 @@ class LocalJobs:
                 self._journal.unsynced.add(job_id)
             elif known.late is not None:
                 known.look_at = facts.now
+        self._store_level(launch_level(state, self._name))
+
+    def _store_level(self, level: int) -> None:
+        for local in self._journal.jobs.values():
+            if local.definition.level < level:
+                self._journal.define(local, replace(local.definition, level=level))
+                self._journal.unsynced.add(local.id)
 
     def _end(self, local: LocalJob, following: Delegation | None) -> list[Entry]:
         """Forget a delegation. Return the starts that the following one can still report."""

@@ -183,10 +183,9 @@ class LocalStarts:
         last = entries[-1]
         if not last.has_started:
             return []
+        level = local.definition.level  # without its cluster, the node's state lacks it
         request = replace(
-            launch_request(
-                self._replica.state, self._run_of(local, job, last), job, self._name, Inputs()
-            ),
+            launch_request(level, self._run_of(local, job, last), job, self._name, Inputs()),
             not_before=facts.monotonic + (last.at - facts.now).total_seconds(),
         )
         return [(local, last, request)]

@@ -78,7 +78,7 @@ def change(
             former += (FormerSchedule(job=old.job, first_due=first_due, until=until),)
         with suppress(ScheduleError):  # logged when the job is decided
             journal.add(local, _passed_unknown(local, job, terms.first_due, facts))
-    journal.define(local, Definition(terms=terms, job=job, former=former))
+    journal.define(local, replace(old, terms=terms, job=job, former=former))
 
 
 def _passed_unknown(

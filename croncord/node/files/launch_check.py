@@ -17,6 +17,7 @@ from croncord.domain.runs.wait import Condition
 from croncord.errors import CronCordError
 from croncord.node.files.watcher import HANGS_SECONDS
 from croncord.protocol.file_checks import FileCheck, FileQuery, JobWatch, Listing, RunWatch
+from croncord.state.cluster.job_users import user_on
 from croncord.state.port import ReplicatedState
 from croncord.state.waiting.file_conditions import FINDINGS_MAX
 from croncord.state.waiting.lost_files import ChangedFiles, ReportChangedFiles
@@ -101,7 +102,7 @@ class LaunchCheck:
         watch = JobWatch(
             job_id=job.id,
             job_version=job.version,
-            user=job.spec.user,
+            user=user_on(self._replica.state, job, self._name),
             needs_own_user=job.rights.needs_own_user,
             newest_wait=self._leader_now(),
             runs=(RunWatch("", queries),),

@@ -112,6 +112,7 @@ class ProcessRunner:
         self._clock = clock
         self._groups = groups
         self._pace = FifoThrottle()
+        self._allows_root = users.allows_others
         self._users: dict[str, None] = {}
         self._forker = Launcher(runs)
         home = JobHome(runs, node_files)
@@ -226,10 +227,18 @@ class ProcessRunner:
         if attempt is None:
             supervision = self._supervision(request.key, directory)
             launched = asyncio.Event()
+            request = self._with_implied_user(request)
             self._note_user(request.user)
             lifecycle = self._run(request, supervision, launched)
             attempt = self._admit(supervision, lifecycle, request.job_id, launched)
         await attempt.launched.wait()
+
+    def _with_implied_user(self, request: LaunchRequest) -> LaunchRequest:
+        if request.user or not request.is_user_implied:
+            return request
+        if self._allows_root and not request.needs_own_user:
+            return msgspec.structs.replace(request, user="root")
+        return msgspec.structs.replace(request, is_user_implied=False)
 
     async def launch_local(self, request: LaunchRequest) -> None:
         if request.key not in self._attempts and request.key not in self._ended:

@@ -27,6 +27,9 @@ def requirements(state: ClusterState, spec: JobSpec, saved: Job | None) -> Requi
         tags,
         capabilities=required_capabilities(spec, state.secrets),
         needs_own_user=bool(saved and saved.rights.needs_own_user and saved.spec == spec),
+        unprivileged_on=saved.rights.unprivileged_on
+        if saved and saved.spec.user == spec.user
+        else (),
     )
 
 
@@ -51,23 +54,22 @@ def eligible_nodes(admission: Admission, needs: Requirements) -> Sequence[Node]:
 
 def user_faults(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Explain which nodes cannot run a job as its user, once per cause."""
-    if not needs.spec.user:
+    if not (needs.spec.user or needs.needs_own_user):
         return []
     names: dict[UserFault, list[str]] = {}
     for node in eligible_nodes(admission, needs):
         if fault := admission.user_fault(node, needs):
             names.setdefault(fault, []).append(node.name)
+    as_user = needs.spec.user and f" as {needs.spec.user}"
     return [
-        UserFault(
-            f"cannot run as {needs.spec.user} on {join_names(nodes)}, because {cause}", remedy
-        )
+        UserFault(f"cannot run{as_user} on {join_names(nodes)}, because {cause}", remedy)
         for (cause, remedy), nodes in names.items()
     ]
 
 
 def user_failures(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Return `user_faults` if they make runs fail, because placement cannot avoid those nodes."""
-    if not needs.spec.user:
+    if not (needs.spec.user or needs.needs_own_user):
         return []
     target = needs.spec.target
     nodes = admission.eligible(needs)

@@ -4,10 +4,11 @@
 from datetime import datetime
 from typing import Final
 
-from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, needed_level
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule, needed_level
 from croncord.domain.model import SavedView, join_names
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict
+from croncord.state.cluster.job_users import make_users_explicit
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -78,7 +79,7 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                     "conflict",
                     f"feature level {self.level} is not supported by {join_names(node.name for node in below)}",
                 )
-            _raise(state, self.level)
+            _raise(state, self.level, self.at)
         return Outcome(state.level)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -99,16 +100,19 @@ class EnterLevel(Command[None], frozen=True, kw_only=True, tag="EnterLevel"):
         if self.level <= state.level:  # another leader has appended one too
             return Outcome(is_unchanged=True)
         state.views.pop(LEVEL_HOLD_OWNER, None)  # there is no way back that it could keep open
-        _raise(state, self.level)
+        _raise(state, self.level, self.at)
         return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
         return None if outcome.is_unchanged else _raise_audit(self.level)
 
 
-def _raise(state: ClusterState, level: int) -> None:
-    """Migrate the state. Level 8 only adds to level 7."""
+def _raise(state: ClusterState, level: int, at: datetime) -> None:
+    """Migrate the state."""
+    had_job_users = state.has(Rule.JOB_USERS)
     state.level = level
+    if state.has(Rule.JOB_USERS) and not had_job_users:
+        make_users_explicit(state, at)
 
 
 def _raise_audit(level: int) -> AuditText:

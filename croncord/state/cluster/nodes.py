@@ -17,6 +17,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.workers import as_admitted
 from croncord.state.audit import labels_text
 from croncord.state.cluster.awaited import awaited_node, stop_awaiting
+from croncord.state.cluster.job_users import follow_first_report
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, node_events
@@ -81,6 +82,8 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
             if old.role == "worker" and node.role != "worker":
                 state.workers.pop(node.name, None)
         state.nodes[node.name] = node
+        if old is not None:
+            follow_first_report(state, old, node, self.at)
         unassign_refused(state, state.runs_of_node(node.name))
         if _may_have_left_targets(old, node):
             close_for_former_nodes(state, state.failures.of_node(node.name))

@@ -93,6 +93,7 @@ class Needs(NamedTuple):
     capabilities: frozenset[str]
     user: str
     needs_own_user: bool
+    unprivileged_on: tuple[str, ...]
     limits_cpu: bool
     target: str
     is_member: bool
@@ -381,6 +382,7 @@ def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str])
         capabilities=required_capabilities(spec, state.secrets),
         user=spec.user,
         needs_own_user=job.rights.needs_own_user,
+        unprivileged_on=job.rights.unprivileged_on,
         limits_cpu=spec.limits.cpu_percent is not None,
         target=key.required_node,
         is_member=key.is_member and bool(key.target) and not key.is_retry,

@@ -150,7 +150,7 @@ async def test_prediction_agrees_with_the_launcher(bench, fields):
     cluster = Cluster("n1")
     job = cluster.add_job(**fields)
     await bench.runner.launch(
-        request := launch_request(cluster.state, cluster.trigger(job), job, "n1", Inputs())
+        request := launch_request(cluster.state.level, cluster.trigger(job), job, "n1", Inputs())
     )
     await bench.runner.wait(request.key)
     assert needs_python_shim(job.spec) == bool(python_zygotes())
