@@ -51,6 +51,8 @@ class Rule(Enum):
     # A job without `user` is root on a host that allows other users, any operator may name a user,
     # and every operator can put a job on a member that cannot keep its keys from it.
     JOB_USERS = 8, "Only admins and grants choose a job's user, and the default is unprivileged"
+    # Such a run still starts if it only overrides variables that its job defines.
+    DECLARED_PARAMETERS = 8, "A waiting run with variables needs a requester who can edit the job"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -36,7 +36,7 @@ class RunBody(Value, frozen=True, kw_only=True):
     """
 
     environment: dict[str, str] = msgspec.field(default_factory=dict)
-    """Variables for this run only."""
+    """Variables for this run only. Only an editor of the job can set those that are not parameters."""
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
     """Parameter values by name. Omitted parameters use their defaults."""
     node: str = ""

@@ -78,13 +78,13 @@ class IgnoredDelivery(View, frozen=True, kw_only=True):
 
 
 class StartBody(Value, frozen=True, kw_only=True):
-    """Parameters and environment variables for a run that a webhook starts.
+    """Parameters for a run that a webhook starts.
 
-    In a form body, send each value as a field with the name of the parameter or variable.
+    In a form body, send each value as a field with the name of the parameter.
     """
 
     environment: dict[str, str] = msgspec.field(default_factory=dict)
-    """Variables for this run only."""
+    """Parameter values as text. Other variables are rejected."""
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
     """Parameter values by name. Omitted parameters use their defaults."""
     idempotency_key: str = ""

@@ -16,8 +16,8 @@ SCRIPT = 'touch "$FLAG"; {gate.wait}; echo "::output version=$VERSION"; exit 3'
 def test_a_waiting_client_gets_the_result_though_the_leader_dies(own_fleet, tmp_path):
     leader, asked, other = own_fleet.leader_first()
     flag, gate = tmp_path / "started", Gate(tmp_path / "gate")
-    environment = {"VERSION": "0", "FLAG": str(flag)}
-    job = {"name": "deploy", "script": SCRIPT.format(gate=gate), "environment": environment}
+    inputs = {"environment": {"FLAG": str(flag)}, "parameters": [{"name": "VERSION"}]}
+    job = {"name": "deploy", "script": SCRIPT.format(gate=gate), **inputs}
     leader.post("/api/v1/jobs", job | {"target": {"nodes": [other.name]}})
     made = leader.post("/api/v1/jobs/deploy/addresses", {"name": "ci"})
     path, body = urlsplit(made["url"]).path, {"environment": {"VERSION": "7"}}

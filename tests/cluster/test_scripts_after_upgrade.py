@@ -118,3 +118,24 @@ def test_stored_jobs_get_the_results_of_their_work(tmp_path):
         [plain] = node.post("/api/v1/jobs:import", {"text": "@yearly sh -c 'exit 199'\n"})["items"]
         assert result(plain["job"]) == "failed"
         assert affected() == {"steps", *lines}
+
+
+def test_upgrade_check_names_the_jobs_whose_webhooks_could_override_variables(tmp_path):
+    fleet = Fleet(tmp_path, 1)
+    (node,) = fleet.nodes
+    node.release = release_at(7)
+    variables = {"environment": {"API_URL": URL}}
+    jobs = {
+        "open": (variables, "generic"),
+        "declared": (variables | {"parameters": [{"name": "VERSION"}]}, "generic"),
+        "push": (variables, "github"),
+        "plain": ({}, "generic"),
+        "no-webhook": (variables, ""),
+    }
+    with fleet:
+        for name, (fields, sender) in jobs.items():
+            node.post("/api/v1/jobs", {"name": name, "script": "true", **fields})
+            if sender:
+                node.post(f"/api/v1/jobs/{name}/addresses", {"name": "ci", "sender": sender})
+        done = run_cli("--url", node.url, "--token", TOKEN, "cluster", "upgrade-check", "--json")
+        assert [(it["job"], it["kind"]) for it in json.loads(done.stdout)] == [("open", "webhook")]

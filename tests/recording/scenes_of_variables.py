@@ -8,7 +8,7 @@ HOOK = {"BASH_ENV": "/srv/hook"}
 
 @scene
 def a_delayed_run_with_variables_is_skipped_when_the_user_changes() -> Scene:
-    """The version for which it was requested has offered the variable."""
+    """The version for which it was requested defines the variable."""
     cluster = Scene()
     job = cluster.job("a", user="nobody", environment=HOOK)
     run = cluster.run(job, environment=HOOK, run_at=at(30))

@@ -14,6 +14,8 @@ from croncord.cli.jobs.selection import listed_jobs
 from croncord.cli.output import Column, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
+from croncord.errors import Forbidden
+from croncord.operations.webhooks import LIST_WEBHOOKS, JobWebhooks
 
 _STEPS: Final = {
     "script": (
@@ -23,6 +25,10 @@ _STEPS: Final = {
     "crontab line": (
         "has the result of its work",
         "To ignore the failure of a command in a crontab line, add `|| true` after it.",
+    ),
+    "webhook": (
+        "can no longer override the job's variables",
+        "If a webhook's caller sets a variable, move it from `environment` to `parameters`.",
     ),
 }
 
@@ -46,6 +52,9 @@ def add_upgrade_check(verbs: Verbs[Any]) -> None:
 async def _check(client: Transport, args: argparse.Namespace) -> None:
     jobs = await listed_jobs(client, scripts=True)
     found = [_Affected(job["name"], kind) for job in jobs if (kind := _changed_part(job))]
+    for job in filter(_had_open_variables, jobs):
+        if await _may_have_webhook(client, job):
+            found.append(_Affected(job["name"], "webhook"))
     if args.json:
         print_json([{**it._asdict(), "change": _STEPS[it.kind][0]} for it in found])
         return
@@ -56,6 +65,24 @@ async def _check(client: Transport, args: argparse.Namespace) -> None:
     print_table(columns, found, "No job is affected.")
     for kind in dict.fromkeys(it.kind for it in found):
         note(_STEPS[kind][1])
+
+
+def _had_open_variables(job: dict[str, Any]) -> bool:
+    """Whether 0.7.0 lets a webhook override variables of the job."""
+    names = job.get("environment") or {}
+    is_imported = any((job.get("origin") or {}).values())
+    if job.get("parameters") or is_imported:
+        return any(it.startswith("WEBHOOK_") for it in names)
+    return bool(names)
+
+
+async def _may_have_webhook(client: Transport, job: dict[str, Any]) -> bool:
+    """Whether the job has a webhook whose caller can send values, or the token cannot tell."""
+    try:
+        urls = await client.call(LIST_WEBHOOKS, JobWebhooks(job=job["id"]))
+    except Forbidden:
+        return True
+    return any(it.purpose == "start" and it.sender == "generic" for it in urls.value.items)
 
 
 def _changed_part(job: dict[str, Any]) -> str:

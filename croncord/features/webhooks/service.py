@@ -18,7 +18,7 @@ from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Parameter
-from croncord.domain.repository_webhook import EVENT_VARIABLES, RepositoryHook
+from croncord.domain.repository_webhook import RepositoryHook
 from croncord.domain.runs.gates import GATES, Source, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
@@ -209,13 +209,12 @@ class WebhookService:
         parameters: Mapping[str, Any],
         files: Files,
         idempotency_key: str,
+        event: Mapping[str, str] | None = None,
     ) -> Started:
         """Start the webhook's job. A repeated request with its idempotency key returns the first run."""
         job_id = webhook.job_id
         address = webhook.address
         caller = self.caller_of(job_id, address, remote)
-        if address.repository is None:
-            _reject_event_variables(self._state_client.state.jobs[job_id], environment)
         token = caller_check.set(lambda: self.confirm(job_id, address))
         try:
             run = await self._jobs.run(
@@ -226,6 +225,7 @@ class WebhookService:
                 files=files,
                 idempotency_key=idempotency_key and _scoped_key(address, idempotency_key),
                 address_id=address.id,
+                event=event,
             )
         finally:
             caller_check.reset(token)
@@ -249,7 +249,8 @@ class WebhookService:
             return await self.start(
                 webhook,
                 remote,
-                environment=event.variables(),
+                event=event.variables(),
+                environment={},
                 parameters={},
                 files={PAYLOAD_PARAMETER: payload} if wants_payload else {},
                 idempotency_key=idempotency_key,
@@ -357,16 +358,6 @@ def _shared_secret(address: JobAddress, key: str) -> str:
     """
     hook = address.repository
     return derive(hook.salt.encode(), "webhook secret", key) if hook else ""
-
-
-def _reject_event_variables(job: Job, environment: Mapping[str, str]) -> None:
-    """Keep the holder of a generic webhook from imitating an authenticated repository event."""
-    defined = {*job.spec.environment, *(parameter.name for parameter in job.spec.parameters)}
-    if names := sorted((environment.keys() - defined) & {*EVENT_VARIABLES}):
-        raise Forbidden(
-            f"cannot set {', '.join(names)}: the job does not define these variables",
-            hint="Add the variables to the job's `environment`, with default values.",
-        )
 
 
 def _scoped_key(address: JobAddress, key: str) -> str:

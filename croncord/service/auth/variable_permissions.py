@@ -1,13 +1,13 @@
 """Permission checks for the variables and parameters that a caller passes to a run.
 
 A variable can be code (`BASH_ENV`, `LD_PRELOAD`) or send a secret elsewhere (`DB_HOST`). A caller who
-could not save the job's script therefore sets only the inputs that the job offers.
+could not save the job's script therefore sets only the job's parameters.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
-from croncord.domain.model import Job, JobSpec, Origin, join_names
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.repository_webhook import EVENT_VARIABLES
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
@@ -17,13 +17,9 @@ from croncord.state.auth.accounts import ungranted_variables
 from croncord.state.state import ClusterState
 
 
-def settable_variables(state: ClusterState, caller: Caller, spec: JobSpec) -> Collection[str]:
-    """Return the variables of the job's `environment` that the caller may override."""
-    if _may_set_all(state, caller, spec):
-        return spec.environment.keys()
-    if spec.parameters or spec.origin != Origin():
-        return ()
-    return {name for name in spec.environment if not can_run_code(name)}
+def may_set_variables(state: ClusterState, caller: Caller, spec: JobSpec) -> bool:
+    """Whether the caller may give a run variables that are not parameters of the job."""
+    return caller.is_granted_user(spec) and not denied_reservation(state, caller, spec)
 
 
 def require_variables(
@@ -35,18 +31,16 @@ def require_variables(
 ) -> None:
     """Raise Forbidden for variables and parameters that only an editor of the job may set.
 
-    `parameters` hold values or files. Event variables are allowed, because a caller who can start
-    the job can also create a GitHub webhook.
+    `parameters` hold values or files. A value that the job has anyway changes nothing, and passes.
     """
     spec = job.spec
     declared = {parameter.name for parameter in spec.parameters}
     given = [item for each in parameters if each for item in each.items()]
     # Unknown parameters are left to validation, which lists the known ones.
     values = [*environment.items(), *(item for item in given if item[0] in declared)]
-    if not values or _may_set_all(state, caller, spec):
+    if not values or may_set_variables(state, caller, spec):
         return
-    allowed = {*settable_variables(state, caller, spec), *EVENT_VARIABLES}
-    allowed |= {it.name for it in spec.parameters if not accepts_code(it)}
+    allowed = {it.name for it in spec.parameters if not accepts_code(it)}
     presets = {name: [value] for name, value in spec.environment.items()}
     presets |= {it.name: [it.default_value, *it.by_schedule.values()] for it in spec.parameters}
     denied = {
@@ -62,8 +56,23 @@ def require_variables(
         raise Forbidden(
             f"cannot set {join_names(denied)}: {caller.name} can set only the parameters of "
             f"{job.name!r}",
-            hint="Ask an editor of the job to declare these variables as parameters.",
+            hint="Ask an editor of the job to declare each as a parameter, with its value in "
+            "`environment`, if any, as the default. See /docs/jobs/parameters in the manual.",
         )
+
+
+def require_repeatable(
+    state: ClusterState,
+    caller: Caller,
+    job: Job,
+    run: Run,
+    environment: Mapping[str, str],
+    *parameters: Mapping[str, object] | None,
+) -> None:
+    """Apply `require_variables` to a repetition, which may keep its run's repository event."""
+    event = {name: run.environment.get(name) for name in EVENT_VARIABLES}
+    chosen = {name: value for name, value in environment.items() if event.get(name) != value}
+    require_variables(state, caller, job, chosen, *parameters)
 
 
 def require_same_user(state: ClusterState, job: Job, run: Run) -> None:
@@ -95,7 +104,7 @@ def require_inheritable(
     if not code:
         return
     for step in _later_steps(state, job):
-        if _has_same_editors(step.spec, job.spec) or _may_set_all(state, caller, step.spec):
+        if _has_same_editors(step.spec, job.spec) or may_set_variables(state, caller, step.spec):
             continue
         defaults = {it.name: it.default_value for it in filter(accepts_code, step.spec.parameters)}
         if denied := {name for name, it in code if name in defaults and it != defaults[name]}:
@@ -137,7 +146,3 @@ def _has_same_editors(first: JobSpec, second: JobSpec) -> bool:
         and first.user == second.user
         and first.target.labels == second.target.labels
     )
-
-
-def _may_set_all(state: ClusterState, caller: Caller, spec: JobSpec) -> bool:
-    return caller.is_granted_user(spec) and not denied_reservation(state, caller, spec)

@@ -1,6 +1,6 @@
 """Validation of job definitions before saving: errors, warnings and a schedule preview."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -29,7 +29,7 @@ from croncord.service.alert_routing import event_warnings, inherited_as_seen
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
-from croncord.service.auth.variable_permissions import settable_variables
+from croncord.service.auth.variable_permissions import may_set_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import turned_off_warnings, with_omitted
 from croncord.service.autonomous.nodes import unconfirmed_jobs
@@ -147,11 +147,11 @@ class JobCheck:
         visible = [it for it in blockers if sees(caller, it)]
         return sorted(visible, key=lambda it: it.name), len(visible) < len(blockers)
 
-    def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
-        """Return the job's variables that the caller may override. Reads the local state."""
+    def may_set_variables(self, caller: Caller, job_id: str) -> bool:
+        """Whether the caller may override the job's variables. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
-        return settable_variables(state, caller, job.spec) if job is not None else ()
+        return job is not None and may_set_variables(state, caller, job.spec)
 
     @implements(ops.CHECK_JOBS)
     async def changes(self, caller: Caller, check: ops.ChangesCheck) -> ChangesReport:

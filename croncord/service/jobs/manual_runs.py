@@ -70,22 +70,25 @@ class ManualRuns:
         fire_dependents: bool = True,
         wait_for: bool = True,
         address_id: str = "",
+        event: Mapping[str, str] | None = None,
         at: str = "",
         business_date: str = "",
     ) -> RunView:
         """Start a manual run, now or `at` a later time, and return it.
 
         `parameters` maps names to text, numbers or booleans, and `files` holds the file parameters.
-        `environment` overrides the job's variables; other variables require edit permission.
-        Omitted files and secret parameters are taken from the run `like`. `address_id` is the
-        webhook that requests the run. With `wait_for` false, it ignores the job's wait conditions.
+        Only an editor of the job can set other variables, in `environment`. Omitted files and secret
+        parameters are taken from the run `like`. `address_id` is the webhook that requests the run,
+        and `event` has the variables of the repository event that it has authenticated. With
+        `wait_for` false, the run ignores the job's wait conditions.
 
         An every-node job gets one run per matching node, and the first is returned. A repeated
         idempotency key returns the first run, or raises Invalid if the request differs.
         """
         state = await self._state_client.read(for_change=True)
         job = find_job(state, caller, ref, "run")
-        environment, parameters, files = environment or {}, parameters or {}, files or {}
+        chosen, parameters, files = environment or {}, parameters or {}, files or {}
+        environment = {**chosen, **(event or {})}
         request = RunRequest(
             environment,
             parameters,
@@ -98,7 +101,7 @@ class ManualRuns:
         if idempotency_key and f"{job.id}/{idempotency_key}" in state.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files)
 
-        require_variables(state, caller, job, environment, parameters, files)
+        require_variables(state, caller, job, chosen, parameters, files)
         _check_fields(state, job, request, idempotency_key)
         day = self._requested_date(job, request)
         run_at = self._requested_time(caller, job, at)

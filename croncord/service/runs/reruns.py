@@ -32,8 +32,8 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.variable_permissions import (
     require_inheritable,
+    require_repeatable,
     require_same_user,
-    require_variables,
 )
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.group_history import GroupHistory, upstream_item_list, upstream_members
@@ -113,7 +113,7 @@ class RerunService:
         if environment is None:
             require_same_user(state, job, run)
             environment = run.environment
-        require_variables(state, caller, job, environment, parameters, files)
+        require_repeatable(state, caller, job, run, environment, parameters, files)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
         new_id = _retry_id(run)
@@ -149,7 +149,7 @@ class RerunService:
         run, job = await self._repeatable(caller, run_id)
         if on_all_nodes:
             run = _for_whole_job(run)
-        require_variables(self._state_client.state, caller, job, run.environment)
+        require_repeatable(self._state_client.state, caller, job, run, run.environment)
         state = self._state_client.state
         now = self._state_client.now()
         require_same_user(state, job, run)

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -100,22 +101,26 @@ def lost_variables(state: ClusterState, job: Job, run: Run) -> str:
     """
     requested = (state.job_version(job.id, run.job_version) or job).spec
     if requested.user != job.spec.user:
-        # What that version offered was meant for its own user.
+        # The values were meant for the user of that version.
         names = ungranted_variables(state, run, job.spec)
     else:
-        names = _unoffered_variables(state, run, requested, job.spec)
+        names = _editors_variables(state, run, requested, job.spec)
     return f"{run.by} is no longer allowed to set {join_names(names)}" if names else ""
 
 
-def _unoffered_variables(
+def _editors_variables(
     state: ClusterState, run: Run, requested: JobSpec, current: JobSpec
 ) -> list[str]:
+    """Return the run's variables that need an editor, unless its requester still is one."""
     lacks_request = run.inherited.request is None
     if lacks_request or may_set_any_variable(find_account(state, run.by), current):
         return []
-    offered = {*requested.environment, *(it.name for it in requested.parameters)}
-    # Every caller may set the event variables, such as `WEBHOOK_BRANCH`, to rerun a push.
-    return sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
+    names = run.environment.keys() - {it.name for it in requested.parameters}
+    # Every caller may keep the event variables, such as `WEBHOOK_BRANCH`, to rerun a push.
+    chosen = sorted(it for it in names if not it.startswith("WEBHOOK_"))
+    if not state.has(Rule.DECLARED_PARAMETERS):
+        return [it for it in chosen if it not in requested.environment]
+    return [it for it in chosen if run.environment[it] != requested.environment.get(it)]
 
 
 def _removed_parameters(state: ClusterState, job: Job, run: Run) -> list[str]:

@@ -204,8 +204,8 @@ class StartFormPage:
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
         titles = {f"{_PARAMETER}{it.name}": it.title or it.name for it in job.parameters}
-        settable = services.jobs.checks.settable_variables(auth.caller(request), job.id)
-        values = {name: value for name, value in values.items() if name in settable}
+        if not services.jobs.checks.may_set_variables(auth.caller(request), job.id):
+            values = {}
         context = {
             "job": job,
             "parameters": job.parameters,

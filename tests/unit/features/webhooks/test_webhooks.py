@@ -19,7 +19,7 @@ ADDRESSES = "/api/v1/jobs/deploy/addresses"
 async def make(api, name="ci", role="operator", **job):
     """Make a job with an address; returns the path of the address and what was answered."""
     if api.backend.replica.state.job_named("deploy") is None:
-        await api.backend.job("deploy", **{"environment": {"VERSION": "0"}} | job)
+        await api.backend.job("deploy", **{"parameters": [{"name": "VERSION"}]} | job)
     answer = await api.ask("POST", ADDRESSES, role=role, json={"name": name})
     assert answer.status == 201, await answer.text()
     made = await answer.json()
@@ -241,7 +241,7 @@ async def test_a_form_brings_files_and_values(api):
 
 
 async def test_values_alone_are_no_file(api):
-    path, _ = await make(api, environment={}, parameters=[FILE, {"name": "VERSION"}])
+    path, _ = await make(api, parameters=[FILE, {"name": "VERSION"}])
     status, _ = await start(api, path, data={"VERSION": "2", "REPORT": ""})
     (run,) = open_runs(api)
     assert (status, run.given, run.environment) == (202, None, {"VERSION": "2"})

@@ -111,8 +111,8 @@ async def test_a_secret_keeps_its_tags_until_they_are_said_to_end(backend):
     assert [entry.detail for entry in told[:2]] == ["for all jobs", "for team-c"]
 
 
-async def test_who_may_start_a_job_sets_the_variables_that_it_names(backend):
-    await backend.job(environment={"MONTH": "1"}, tags=["team-a"])
+async def test_who_may_start_a_job_sets_its_parameters(backend):
+    await backend.job(parameters=[{"name": "MONTH"}], tags=["team-a"])
     jobs = backend.services.jobs
     run = await jobs.run(STARTER, "backup", environment={"MONTH": "2"})
     assert run.environment == {"MONTH": "2"}
@@ -120,7 +120,7 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(backend):
         with pytest.raises(Forbidden, match=f"cannot set {name}"):
             await jobs.run(STARTER, "backup", environment={"MONTH": "2", name: "x"})
     edited = await jobs.run(TEAM_A, "backup", environment={"EXTRA": "x"})
-    assert edited.environment == {"EXTRA": "x"}
+    assert edited.environment == {"EXTRA": "x", "MONTH": ""}
     with pytest.raises(Forbidden, match="EXTRA"):
         await backend.services.reruns.rerun(STARTER, edited.id)
     assert (await backend.services.reruns.rerun(STARTER, run.id)).environment == {"MONTH": "2"}

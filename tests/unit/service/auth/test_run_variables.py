@@ -1,4 +1,4 @@
-"""A caller who can start a job but not edit it sets only the inputs that the job offers."""
+"""A caller who can start a job but not edit it sets only the job's parameters."""
 
 import pytest
 
@@ -20,19 +20,42 @@ async def test_code_variable_is_rejected_although_the_job_defines_it(backend, na
     for at in ("", "2999-01-01T00:00"):
         with pytest.raises(Forbidden, match=f"cannot set {name}: such a variable can run other"):
             await jobs.run(STARTER, "backup", environment={name: CODE}, at=at)
-    await jobs.run(STARTER, "backup", environment={name: "/etc/profile", "ENV": "prod"})
+    await jobs.run(STARTER, "backup", environment={name: "/etc/profile", "ENV": "test"})
     await jobs.run(OPERATOR, "backup", environment={name: CODE})
 
 
-@pytest.mark.parametrize(
-    "fields",
-    [{"parameters": [{"name": "VERSION"}]}, {"origin": {"crontab": "/etc/crontab on web1"}}],
-)
-async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(backend, fields):
-    job = await backend.job(environment={"DB_HOST": "db1"}, **fields)
-    with pytest.raises(Forbidden, match="cannot set DB_HOST: token:ci can set only the parameters"):
-        await backend.services.jobs.run(STARTER, "backup", environment={"DB_HOST": "elsewhere"})
-    assert not backend.services.jobs.checks.settable_variables(STARTER, job.id)
+@pytest.mark.parametrize("name", ["DB_HOST", "WEBHOOK_BRANCH", "UNKNOWN"])
+async def test_variable_must_be_declared_as_a_parameter(backend, name):
+    jobs = backend.services.jobs
+    job = await backend.job(environment={"DB_HOST": "db1", "WEBHOOK_BRANCH": "main"})
+    await backend.add_user("ada", "admin")
+    url = (await backend.webhooks.create(ADMIN, "backup", {"name": "ci"}, "")).url
+    webhook = await backend.webhooks.webhook(job.id, url.rpartition("/")[2], "")
+    given = {"environment": {name: "other"}, "parameters": {}, "files": {}, "idempotency_key": ""}
+    for request in (
+        jobs.run(STARTER, "backup", **given),
+        backend.webhooks.start(webhook, "", **given),
+    ):
+        with pytest.raises(Forbidden, match=f"cannot set {name}: .* only the param") as rejected:
+            await request
+        assert "declare" in rejected.value.hint
+    assert not backend.replica.state.open_runs
+    assert not jobs.checks.may_set_variables(STARTER, job.id)
+    await backend.job("declared", parameters=[{"name": name}])
+    run = await jobs.run(STARTER, "declared", **given)
+    assert run.environment == {name: "other"}
+
+
+async def test_repetition_keeps_its_repository_event_but_cannot_change_it(backend):
+    reruns = backend.services.reruns
+    await backend.job()
+    run = await backend.run(event={"WEBHOOK_BRANCH": "main"})
+    await backend.launch(run.id)
+    await backend.finish(run.id, "failed")
+    with pytest.raises(Forbidden, match="cannot set WEBHOOK_BRANCH"):
+        await reruns.resume(STARTER, run.id, environment={"WEBHOOK_BRANCH": "other"})
+    assert (await reruns.resume(STARTER, run.id)).environment == {"WEBHOOK_BRANCH": "main"}
+    assert (await reruns.rerun(STARTER, run.id)).environment == {"WEBHOOK_BRANCH": "main"}
 
 
 async def test_webhook_of_an_admin_sets_parameters_only(backend):

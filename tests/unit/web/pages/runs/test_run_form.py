@@ -40,7 +40,7 @@ async def test_a_job_is_started_with_other_values(page_client):
     assert "us</textarea>" in page
 
 
-async def test_form_offers_only_the_variables_that_the_user_may_set(page_client):
+async def test_form_has_variables_only_for_an_editor(page_client):
     grants = [{"role": "operator", "tags": ["web"]}]
     await page_client.sign_in("viewer")
     await page_client.backend.services.users.change_user(
@@ -50,9 +50,10 @@ async def test_form_offers_only_the_variables_that_the_user_may_set(page_client)
         "report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"]
     )
     page = await page_client.text("/jobs/report/run")
-    assert ("environment.REGION" in page, "environment.PATH" in page) == (True, False)
+    assert 'name="environment.' not in page
+    assert "only its editors can set its variables" in page
     assert (
-        await page_client.post("/jobs/report/run", **{"environment.PATH": "/srv"})
+        await page_client.post("/jobs/report/run", **{"environment.REGION": "us"})
     ).status == 403
 
 
