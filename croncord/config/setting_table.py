@@ -280,7 +280,7 @@ SETTING_GROUPS: Final = MappingProxyType({
         ),
         Setting(
             "password_sign_in", "",
-            "whether users can sign in with a password; single sign-on and API tokens are not affected",
+            "whether users can sign in with a password; if not, their own API tokens are rejected too",
         ),
         Setting(
             "notify_allowed_hosts", "HOST",

@@ -53,6 +53,8 @@ class Rule(Enum):
     JOB_USERS = 8, "Only admins and grants choose a job's user, and the default is unprivileged"
     # Such a run still starts if it only overrides variables that its job defines.
     DECLARED_PARAMETERS = 8, "A waiting run with variables needs a requester who can edit the job"
+    # The last admin can be removed or demoted.
+    LAST_ADMIN = 8, "The last user with the admin role keeps it"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

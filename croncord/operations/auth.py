@@ -14,6 +14,10 @@ class NewToken(Value, frozen=True, kw_only=True):
     """Request to create an API token."""
 
     name: Label
+    """The name of a user's token gets the prefix `USER/`."""
+    user: Name | None = None
+    """The user that the token belongs to. It has that user's current role and grants, and ends with
+    the user. Defaults to the caller; for an admin, to no user."""
     role: Role | None = None
     """Defaults to `operator` if a scope needs it, otherwise `viewer`. With grants, it must be
     omitted or `viewer`."""
@@ -96,6 +100,8 @@ class TokenAnswer(View, frozen=True, kw_only=True):
     expires_at: Time | None
     rotated_at: Time | None
     last_used_on: str | None
+    user: str | None = None
+    """The user that the token belongs to, and whose role and grants it has."""
     token: str | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -151,6 +157,8 @@ class CreatedToken(View, frozen=True, kw_only=True):
     id: str
     name: str
     created_by: str
+    is_dependent: bool = False
+    """Whether it ends with the user or token."""
 
 
 class CreatedWebhook(View, frozen=True, kw_only=True):
@@ -174,24 +182,28 @@ class RequestedRun(View, frozen=True, kw_only=True):
 class CreatedCredentials(View, frozen=True, kw_only=True):
     """The working credentials that a user or API token created, directly or through other tokens.
 
-    Tokens keep working when their creator is removed. Webhooks and ping URLs stop working with the
+    Tokens keep working when their creator is removed, unless they are dependent. Webhooks and ping URLs stop working with the
     user or token in their `created_by`.
     """
 
     tokens: list[CreatedToken]
     webhooks: list[CreatedWebhook]
     delayed_runs: list[RequestedRun] = msgspec.field(default_factory=list)
-    """Those that the user or token itself requested. They are skipped after its removal."""
+    """Those that the user or token, or a dependent token, requested. They are skipped after its removal."""
 
     def summary(self, creator: str) -> list[tuple[str, list[str]]]:
         """Group the names by the effect of removing the creator, under headings."""
+        revoked = [it.name for it in self.tokens if it.is_dependent]
+        valid = [it.name for it in self.tokens if not it.is_dependent]
+        ended = {creator, *(f"token:{name}" for name in revoked)}
         urls: dict[bool, list[str]] = {True: [], False: []}
         for it in self.webhooks:
-            urls[it.created_by == creator].append(f"{it.name} (job {it.job})")
+            urls[it.created_by in ended].append(f"{it.name} (job {it.job})")
         runs = [f"{it.id} (job {it.job}, {it.due_at})" for it in self.delayed_runs]
         kind = creator.partition(":")[0]
         groups = [
-            (f"API tokens created by this {kind} remain valid", [it.name for it in self.tokens]),
+            (f"API tokens that ended with this {kind}", revoked),
+            (f"API tokens created by this {kind} remain valid", valid),
             ("Webhooks and ping URLs created with those tokens still work", urls[False]),
             (f"Webhooks and ping URLs created by this {kind} have stopped working", urls[True]),
             (f"Delayed runs requested by this {kind} will be skipped unless requested again", runs),
@@ -213,15 +225,14 @@ LIST_TOKENS = Operation(
     "GET /api/v1/tokens",
     PageQuery,
     TokenPage,
-    "List API tokens, without the token values",
-    role="admin",
+    "List your own API tokens, or as an admin all, without the token values",
 )
 CREATE_TOKEN = Operation(
     "POST /api/v1/tokens",
     Creation,
     TokenAnswer,
-    "Create an API token. The token value is returned only in this response",
-    role="admin",
+    "Create an API token for yourself, or as an admin for any user or program. The token value "
+    "is returned only in this response",
     status=201,
     body_schema=NewToken,
 )
@@ -229,16 +240,14 @@ ROTATE_TOKEN = Operation(
     "POST /api/v1/tokens/{id}/rotate",
     TokenRef,
     TokenAnswer,
-    "Rotate an API token. The old token value stops working immediately, and the new "
+    "Rotate your own API token, or as an admin any. The old token value stops working immediately, and the new "
     "value is returned only in this response",
-    role="admin",
 )
 REVOKE_TOKEN = Operation(
     "DELETE /api/v1/tokens/{id}",
     TokenRef,
     NO_CONTENT,
-    "Revoke an API token",
-    role="admin",
+    "Revoke your own API token, or as an admin any",
     status=204,
 )
 LIST_CREDENTIALS = Operation(
@@ -246,8 +255,7 @@ LIST_CREDENTIALS = Operation(
     CreatorQuery,
     CreatedCredentials,
     "List the working API tokens, webhooks and ping URLs that a user or token "
-    "created, also after its removal",
-    role="admin",
+    "created, also after its removal. Only an admin can ask about more than their own tokens",
 )
 LIST_USERS = Operation("GET /api/v1/users", PageQuery, UserPage, "List users", role="admin")
 CREATE_USER = Operation(
@@ -280,7 +288,7 @@ END_SESSIONS = Operation(
     "POST /api/v1/users/{name}/sign-out",
     UserRef,
     NO_CONTENT,
-    "Sign a user out of all sessions",
+    "Sign a user out of all sessions. A single sign-on user also loses their API tokens",
     role="admin",
     status=204,
 )
@@ -288,7 +296,7 @@ REMOVE_USER = Operation(
     "DELETE /api/v1/users/{name}",
     UserRef,
     NO_CONTENT,
-    "Delete a user and sign them out of all sessions",
+    "Delete a user with their sessions and API tokens. The last admin cannot be deleted",
     role="admin",
     status=204,
 )

@@ -89,7 +89,7 @@ class PatternChecker:
         """Return the answers to the tasks that finished within the limits."""
         if not tasks:
             return []
-        async with self._slots.hold(caller.name):
+        async with self._slots.hold(caller.quota_name):
             try:
                 return await run_tasks(tasks)
             except OSError as error:

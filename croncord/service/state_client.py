@@ -111,6 +111,8 @@ _HINTED: Final[Mapping[str, tuple[type[CronCordError], str]]] = MappingProxyType
                 "(`croncord webhook create JOB NAME --report`)."
             ),
         ),
+        "last_admin": (Conflict, "Give another user the admin role first."),
+        "user_tokens": (Conflict, "Revoke one that has expired or is no longer needed."),
         "active_runs": (Conflict, "Wait for the runs to finish, or kill them."),
         "delegated": (
             StillDelegated,

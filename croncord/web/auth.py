@@ -60,6 +60,12 @@ def caller_name(request: web.Request) -> str:
     return found.name if found else "-"
 
 
+def quota_name(request: web.Request) -> str:
+    """Return the name under which queues count the caller; `-` if unauthenticated."""
+    found: Caller | None = request.get(_CALLER)
+    return found.quota_name if found else "-"
+
+
 def address_of(request: web.Request) -> str:
     """Return the client's IP address. Behind an untrusted proxy, this is the proxy's."""
     return request.remote or "unknown"

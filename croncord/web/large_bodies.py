@@ -28,7 +28,7 @@ async def release_slots_on_response(request: web.Request, handler: Handler) -> w
 async def _take_slot(request: web.Request) -> None:
     """Wait for the slot for large inputs, and hold it until the response. Raises NotReady."""
     inputs = request.app[SERVICES].large_inputs
-    await request[_SLOTS].enter_async_context(inputs.hold(auth.caller_name(request)))
+    await request[_SLOTS].enter_async_context(inputs.hold(auth.quota_name(request)))
 
 
 async def release_slots(request: web.Request) -> None:

@@ -49,7 +49,7 @@ async def read_budget(request: web.Request) -> AsyncIterator[None]:
         seconds = REFRESH_WAIT_SECONDS if is_refresh(request) else WAIT_SECONDS
         try:
             async with asyncio.timeout(seconds):
-                await budget.admit(auth.caller_name(request))
+                await budget.admit(auth.quota_name(request))
         except TimeoutError:
             raise Overloaded(
                 f"this node has more read requests than it can answer; this one waited {seconds:.0f} "

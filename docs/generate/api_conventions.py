@@ -11,7 +11,7 @@ CONVENTIONS: Final = """
 ## Authentication
 
 Send an API token in the `Authorization` header. On a node, you can use the admin token from the data directory. To call
-the API from another host, create a token with `croncord token create NAME`.
+the API from another host, create a token in the web UI or with `croncord token create NAME`.
 
 ```
 DATA=/var/lib/croncord

@@ -17,6 +17,7 @@ from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.client.http import Transport
 from croncord.domain.auth.credentials import OPERATOR_SCOPES, Scope
 from croncord.errors import Conflict, NotFound
+from croncord.operations import Input
 from croncord.operations import auth as ops
 
 
@@ -27,10 +28,16 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "create",
         connected(create_token),
         "create an API token; it is printed only once",
-        example="croncord token create deploy --role operator --expires 90d > deploy.token\n"
+        example="croncord token create laptop --user ada\n"
+        "croncord token create deploy --role operator --expires 90d > deploy.token\n"
         "croncord token create ci --tag team-a --scope run --expires 30d",
     )
     create.add_argument("name", metavar="NAME", help="token name, such as the system that uses it")
+    create.add_argument(
+        "--user",
+        help="the token belongs to this user: it has the user's permissions, and ends with the "
+        "user; default: you, or no user if you are an admin",
+    )
     add_permission_options(
         create, otherwise="operator if --scope is run, approve or edit, otherwise viewer"
     )
@@ -46,10 +53,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "--expires",
         type=duration,
         metavar="DURATION",
-        help="lifetime of the token; default: unlimited, or the nodes' token_max_age_days",
+        help="lifetime of the token; default: the longest that is allowed, usually unlimited",
     )
     add_verb(
-        verbs, "list", connected(list_tokens), "list API tokens", example="croncord token list"
+        verbs,
+        "list",
+        connected(list_tokens),
+        "list your API tokens, or as an admin all",
+        example="croncord token list",
     )
     rotate = add_verb(
         verbs,
@@ -73,6 +84,8 @@ async def create_token(client: Transport, args: argparse.Namespace) -> None:
     """Print a new token, and nothing else, to standard output."""
     otherwise = "operator" if OPERATOR_SCOPES & {*args.scopes} else "viewer"
     body: dict[str, Any] = {"name": args.name, **permission_fields(args, otherwise)}
+    if args.user is not None:
+        body["user"] = args.user
     if args.scopes:
         body["scopes"] = args.scopes
     if args.expires is not None:
@@ -88,8 +101,10 @@ async def rotate_token(client: Transport, args: argparse.Namespace) -> None:
 
 def _print_token(issued: ops.TokenAnswer) -> None:
     echo(issued.token or "")
+    expiry = f" It expires on {issued.expires_at[:10]}." if issued.expires_at else ""
     note(
-        f"Token {fmt.cell(issued.name)}, role {describe_token(issued)}. It will not be shown again."
+        f"Token {fmt.cell(issued.name)}, role {describe_token(issued)}.{expiry} "
+        "It will not be shown again."
     )
 
 
@@ -125,6 +140,10 @@ async def revoke_token(client: Transport, args: argparse.Namespace) -> None:
 async def _find(client: Transport, ref: str) -> ops.TokenAnswer:
     tokens = (await client.call_all(ops.LIST_TOKENS, ops.PageQuery())).value
     found = [token for token in tokens if ref in (token.id, token.name)]
+    if not found:  # `laptop` is short for the caller's own `ada/laptop`
+        kind, _, name = (await client.call(ops.GET_ME, Input())).value.name.partition(":")
+        user = name if kind == "user" else next((it.user for it in tokens if it.name == name), None)
+        found = [it for it in tokens if it.user == user and it.name == f"{user}/{ref}"]
     if not found:
         raise NotFound(f"token {ref!r} not found", hint="See `croncord token list`.")
     if len(found) > 1:

@@ -63,7 +63,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "sign-out",
         ops.END_SESSIONS,
         "{name} is signed out everywhere.",
-        "sign a user out of all browser sessions",
+        "sign a user out of all browser sessions; a single sign-on user also loses their API tokens",
         example="croncord user sign-out ada",
         state="signed_out",
     )
@@ -80,7 +80,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "remove",
         connected(remove_user),
-        "remove a user",
+        "remove a user and their API tokens",
         example="croncord user remove ada",
     )
     remove.add_argument("name", metavar="NAME", help="username")

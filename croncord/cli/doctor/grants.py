@@ -19,7 +19,7 @@ async def grant_checks(client: Transport) -> list[HealthCheck]:
     except CronCordError:
         return []
     holders = {f"user:{it.name}": it.grants for it in users}
-    holders |= {f"token:{it.name}": it.grants for it in tokens}
+    holders |= {f"token:{it.name}": it.grants for it in tokens if not it.user}
     return list(_checks(holders, nodes))
 
 

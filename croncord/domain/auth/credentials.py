@@ -10,6 +10,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Label, Name, Value, Variable
 from croncord.domain.repository_webhook import RepositoryHook
 
@@ -97,6 +98,8 @@ class Token(Value, frozen=True, kw_only=True):
     """The last day (UTC) on which it was used, as YYYY-MM-DD; empty if no use was recorded."""
     owners: tuple[str, ...] = ()
     """The identities that it counts as in approvals; see `owners_of`."""
+    user: Annotated[str, since(8)] = ""
+    """The user that it belongs to, if any. The state keeps `role` and `grants` equal to theirs."""
 
 
 AddressPurpose = Literal["start", "report"]

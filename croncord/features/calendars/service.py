@@ -110,7 +110,7 @@ class CalendarService:
         # Validate the other fields first, so that an invalid time zone is not blamed on the file.
         spec = read_calendar(fields | {"name": name}, may_be_empty=True)
         periods = await self._feeds.reader.periods(
-            data, spec.timezone, self._state_client.now(), caller=caller.name
+            data, spec.timezone, self._state_client.now(), caller=caller.quota_name
         )
         if not periods:
             raise Invalid(

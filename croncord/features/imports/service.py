@@ -182,7 +182,7 @@ class ImportService:
         zone_info(request.timezone)
         if len(request.text) <= _SMALL_CHARACTERS:
             return await self._run(caller, request, previewed)
-        async with self._services.large_inputs.hold(caller.name):
+        async with self._services.large_inputs.hold(caller.quota_name):
             data = msgspec.json.encode((request, self._state_client.now()))
             await require_fits(try_reading, data, "the imported text")
             return await self._run(caller, request, previewed)
@@ -190,7 +190,7 @@ class ImportService:
     async def _run(
         self, caller: Caller, request: ImportWish, previewed: Mapping[str, int] | None
     ) -> ImportResult:
-        async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
+        async with self._slots.hold(caller.quota_name):  # the scheduler needs the CPU too
             state = self._state_client.state
             context = ImportContext(
                 await ExistingJobs.read(state, caller),

@@ -98,7 +98,7 @@ class SearchService:
         state = await self._state_client.read(stale=bool(query.stale))
         job, job_ids = selection = await select_jobs(state, caller, query)
         where = RunFilter(node=query.node, since=query.since, until=query.until, job_ids=job_ids)
-        slot = partial(self._slots.hold, caller.name)
+        slot = partial(self._slots.hold, caller.quota_name)
         search = _Search(self, state, _request(query), slot)
         if query.run:
             outputs = _attempt_logs([self._runs.row(state, caller, query.run)], position)

@@ -69,7 +69,7 @@ async def current_warnings(
     stored = source.applied.warnings
     caller = source_caller(source)
     jobs = [it for it in map(client.state.jobs.get, stored.job_ids) if it and sees(caller, it)]
-    scripts = ScriptWarnings(checker, caller.name)
+    scripts = ScriptWarnings(checker, caller.quota_name)
     await scripts.prepare(it.spec for it in jobs)
     checks = _checks(client, source, scripts)
     found = list(stored.changes)

@@ -334,7 +334,9 @@ class WebhookService:
         if (problem := webhook_problem(job, address, creator)) or creator is None:
             raise Forbidden(problem, hint="Ask a user with that permission to create a new URL.")
         name = f"address:{address.name}"
-        return replace(creator, name=name, address=remote, scopes=("run",), session=None)
+        return replace(
+            creator, name=name, address=remote, scopes=("run",), token_user="", session=None
+        )
 
 
 def _option_errors(wanted: ops.NewJobAddress) -> Iterator[FieldError]:

@@ -47,6 +47,7 @@ from croncord.text.timestamps import iso_utc
 
 LINK_SECONDS = 15 * 60
 Purpose = Literal["setup", "signin"]
+_TOKENS_PAGE = "in the web UI, under Settings → API tokens"
 
 _log = logging.getLogger(__name__)
 
@@ -125,17 +126,7 @@ class AccessService:
             return _setting_token(setting, now)
         for known in self._state_client.state.tokens.values():
             if hmac.compare_digest(known.sha256, digest):
-                expiry = self._policy.expiry_of(known)
-                if expiry is not None and expiry <= now:
-                    hint = "Ask an admin for a new token."
-                    if expiry != known.expires_at:
-                        hint = (
-                            f"Tokens work for at most {self._policy.token_max_age_days} days. "
-                            "Ask an admin to rotate the token."
-                        )
-                    raise Unauthenticated(
-                        f"API token {known.name!r} expired on {iso_utc(expiry)}", hint=hint
-                    )
+                self._require_valid(known, now)
                 self.token_usage.note(known.id)
                 return known
         if reason := self._not_ready():
@@ -145,8 +136,35 @@ class AccessService:
             )
         raise Unauthenticated(
             "unknown API token",
-            hint="The token may have been revoked. Ask an admin for a new token.",
+            hint=f"The token may have been revoked. Create a new one {_TOKENS_PAGE}.",
         )
+
+    def _require_valid(self, token: Token, now: datetime) -> None:
+        """Raise Unauthenticated if the token has expired, or its user cannot sign in."""
+        if self._is_locked_out(token):
+            raise Unauthenticated(
+                f"API token {token.name!r} belongs to a user with a password, and password "
+                "sign-in is turned off (password_sign_in = false)",
+                hint=f"Sign in with single sign-on, and create a new token {_TOKENS_PAGE}.",
+            )
+        expiry = self._policy.expiry_of(token)
+        if expiry is None or expiry > now:
+            return
+        renew = f"Rotate it {_TOKENS_PAGE}." if token.user else "Ask an admin to rotate the token."
+        if expiry != token.expires_at:
+            hint = f"Tokens work for at most {self._policy.token_max_age_days} days. {renew}"
+        elif token.user:
+            hint = f"Create a new token {_TOKENS_PAGE}."
+        else:
+            hint = "Ask an admin for a new token."
+        raise Unauthenticated(f"API token {token.name!r} expired on {iso_utc(expiry)}", hint=hint)
+
+    def _is_locked_out(self, holder: User | Token) -> bool:
+        """Whether it is a password user, or the token of one, while passwords are turned off."""
+        user = (
+            holder if isinstance(holder, User) else self._state_client.state.users.get(holder.user)
+        )
+        return user is not None and user.account is None and not self._policy.password_sign_in
 
     async def sign_in(
         self, name: str, password: str, address: str, browser: str = ""
@@ -184,7 +202,7 @@ class AccessService:
         caller.require_scope("admin")
         self._users.require_passwords()
         wanted = read_fields(PasswordChange, fields)
-        self._throttle.attempt(caller.name)
+        self._throttle.attempt(caller.quota_name)
         user = (await self._state_client.read()).users.get(name)
         if original := self._state_client.original_outcome(ChangePassword):
             return self._begin(original.value, caller.address)[1]
@@ -196,7 +214,7 @@ class AccessService:
         is_correct = await self._attempts.check(caller.address, check)
         if user is None or not is_correct:
             raise Invalid([FieldError("current_password", "is incorrect")])
-        self._throttle.succeeded(caller.name)
+        self._throttle.succeeded(caller.quota_name)
         digest = await hash_password(wanted.password)
         changed: User = await self._state_client.propose(
             lambda at: ChangePassword(
@@ -272,11 +290,9 @@ class AccessService:
         holder = self._holder(session)
         if holder is None or is_ended or session.expires <= now.timestamp():
             return None
-        if session.password != fingerprint(holder):
+        if session.password != fingerprint(holder) or self._is_locked_out(holder):
             return None
         if isinstance(holder, User):
-            if holder.account is None and not self._policy.password_sign_in:
-                return None
             caller = _user_caller(holder, address)
         elif not self._policy.is_expired(holder, now):
             caller = _token_caller(holder, address)
@@ -436,6 +452,7 @@ def _token_caller(token: Token, address: str) -> Caller:
         address,
         grants=token.grants,
         scopes=token.scopes,
+        token_user=token.user,
         session=session_of(token),
     )
 

@@ -66,6 +66,8 @@ class Caller:
     csrf: str = ""
     grants: tuple[Grant, ...] = ()
     scopes: tuple[Scope, ...] = ()
+    token_user: str = ""
+    """The user that the caller's API token belongs to."""
     session: Session | None = field(default=None, compare=False, repr=False)
     override: str = field(default="", compare=False)
     """The reason for which this request may change jobs that a source manages."""
@@ -93,6 +95,30 @@ class Caller:
     def has_admin_role(self) -> bool:
         """Whether the caller is an admin, whatever its scopes allow."""
         return self.role == "admin" and not self.grants
+
+    @property
+    def user(self) -> str:
+        """The name of the user that the caller is, or whose token it is; empty if there is none."""
+        return self.name.removeprefix("user:") if self.name.startswith("user:") else self.token_user
+
+    @property
+    def quota_name(self) -> str:
+        """The name under which rate limits and queues count the caller: a user's tokens share one."""
+        return f"user:{self.user}" if self.user else self.name
+
+    @property
+    def may_manage_tokens(self) -> bool:
+        """Whether the caller is an admin or a user. A scope must not open the way to a wider one."""
+        return self.may("admin") or (bool(self.user) and self._is_in_scope("admin"))
+
+    def require_token_management(self) -> None:
+        """Raise Forbidden unless `may_manage_tokens` is true."""
+        if not self.may_manage_tokens:
+            raise self._forbidden("admin", "admin")
+
+    def may_manage_tokens_of(self, user: str) -> bool:
+        """Whether the caller may manage a user's tokens, or with no name, those without a user."""
+        return self.may("admin") or (self.may_manage_tokens and user == self.user)
 
     @property
     def source_name(self) -> str:

@@ -4,6 +4,7 @@ import hashlib
 import secrets
 from datetime import datetime, timedelta
 from itertools import chain, count
+from typing import NamedTuple
 
 import msgspec
 
@@ -29,17 +30,27 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.paging import page
 from croncord.service.state_client import StateClient
+from croncord.state.auth.accounts import find_account
 from croncord.state.auth.sessions import EndAllSessions, EndSessions
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
 from croncord.state.auth.users import PutUser, RemoveUser
-from croncord.text.timestamps import iso_or_none
+from croncord.text.timestamps import iso_or_none, iso_utc
 
 NODES_TOKEN = "admin"  # noqa: S105  # a name
 """Name of the admin token that is stored in the nodes' own files."""
 PREFIX_CHARACTERS = 4
+SSO_TOKEN_DAYS = 30
+"""Lifetime of an SSO user's token. The identity provider does not report that it blocked a user."""
 _CLIENT_CLOCK_SKEW = timedelta(hours=1)
 """Clients compute `expires_at` with their own clock."""
 _TOKEN_MARK = "croncord_"  # noqa: S105  # what tokens begin with, so that scanners find them
+
+
+class _Limit(NamedTuple):
+    """The latest expiry of a new token."""
+
+    at: datetime
+    reason: str
 
 
 class UserService:
@@ -57,14 +68,13 @@ class UserService:
 
     async def create_token(self, caller: Caller, fields: Json) -> ops.TokenAnswer:
         """Create an API token. Only this response contains its secret."""
-        caller.require("admin")
+        caller.require_token_management()
         wanted = read_fields(ops.NewToken, fields)
+        user = await self._token_user(caller, wanted)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
         _reject_empty_tags(fields, wanted.grants)
-        grants = wanted.grants or ()
-        default_role: Role = "operator" if OPERATOR_SCOPES & {*wanted.scopes} else "viewer"
-        role = role_with(wanted.role, wanted.grants, otherwise=default_role)
+        role, grants = _token_permissions(wanted, user)
         _check_scopes(role, grants, wanted.scopes)
         secret = new_secret()
         token_id = secrets.token_hex(6)
@@ -75,20 +85,67 @@ class UserService:
             self._check_max_age(wanted.expires_at, at)
             token = Token(
                 id=token_id,
-                name=self._free_name(wanted.name),
+                name=self._free_name(wanted.name, f"{user.name}/" if user else ""),
                 role=role,
                 sha256=sha256(secret),
                 created_at=at,
                 created_by=caller.name,
-                expires_at=wanted.expires_at,
+                expires_at=_expiry_within(self._expiry_limit(caller, user, at), wanted.expires_at),
                 grants=grants,
                 scopes=_stored_scopes(wanted.scopes),
                 prefix=_prefix(secret),
+                user=user.name if user else "",
             )
             return PutToken(at=at, by=caller.name, token=token)
 
         token: Token = await self._state_client.propose(command, draws_secret=True)
         return self._token_view(token, secret)
+
+    async def _token_user(self, caller: Caller, wanted: ops.NewToken) -> User | None:
+        """Return the user that a new token belongs to; None for a program's. Raises Forbidden."""
+        name = wanted.user
+        has_permissions = wanted.role is not None or wanted.grants is not None
+        if not caller.may("admin"):
+            if has_permissions or name not in (None, caller.user):
+                raise Forbidden(
+                    f"only an admin can choose a token's user, role or grants; {caller.name} can "
+                    f"create only tokens with the permissions of {caller.user}",
+                    hint="Omit the user, the role and the tags. Use scopes to restrict the token.",
+                )
+            name = caller.user
+        if name is None:
+            return None
+        if has_permissions:
+            message = "a user's token has that user's role and grants; use scopes to restrict it"
+            raise Invalid([FieldError("user", message)])
+        user = (await self._state_client.read()).users.get(name)
+        if user is None:
+            raise Invalid([FieldError("user", f"user {name!r} not found")])
+        return user
+
+    def _expiry_limit(self, caller: Caller, user: User | None, now: datetime) -> _Limit | None:
+        if user is None:
+            return None
+        limits = []
+        if user.account is not None:
+            reason = f"the token of a single sign-on user works for at most {SSO_TOKEN_DAYS} days"
+            limits.append(_Limit(now + timedelta(days=SSO_TOKEN_DAYS), reason))
+        if expiry := self._own_expiry(caller, user.name):
+            limits.append(_Limit(expiry, f"{caller.name} cannot create a token that outlives it"))
+        return min(limits, default=None)
+
+    def _own_expiry(self, caller: Caller, user: str) -> datetime | None:
+        """Return the expiry of the caller if it is a token of that user, which it must not extend."""
+        token = find_account(self._state_client.state, caller.name)
+        if isinstance(token, Token) and token.user and token.user == user:
+            return self._policy.expiry_of(token)
+        return None
+
+    def max_token_days(self, user: str) -> int:
+        """Return the longest lifetime of that user's tokens; 0 for no limit. Reads the local state."""
+        found = self._state_client.state.users.get(user)
+        sso_days = SSO_TOKEN_DAYS if found and found.account else 0
+        return min(filter(None, (sso_days, self._policy.token_max_age_days)), default=0)
 
     def _check_max_age(self, expires_at: datetime | None, now: datetime) -> None:
         latest = self._policy.latest_expiry(now + _CLIENT_CLOCK_SKEW)
@@ -107,19 +164,23 @@ class UserService:
             grants=_published(token.grants),
             expires_at=iso_or_none(self._policy.expiry_of(token)),
             last_used_on=token.last_used_on or None,
+            user=token.user or None,
             token=secret,
         )
 
-    def _free_name(self, name: str) -> str:
+    def _free_name(self, name: str, prefix: str) -> str:
         """Return the name, numbered if it is taken, so that the audit log is unambiguous."""
         taken = {token.name for token in self._state_client.state.tokens.values()} | {NODES_TOKEN}
         numbered = (f"{name[:120]} ({number})" for number in count(2))
-        return next(free for free in chain([name], numbered) if free not in taken)
+        names = (prefix + it for it in chain([name], numbered))
+        return next(free for free in names if free not in taken)
 
     @implements(ops.ROTATE_TOKEN)
     async def rotate_token(self, caller: Caller, ref: ops.TokenRef) -> ops.TokenAnswer:
         """Replace a token's secret immediately. Only this response contains the new one."""
-        caller.require("admin")
+        caller.require_token_management()
+        await self._state_client.read()
+        self._require_no_longer_life(caller, self._managed_token(caller, ref.id))
         secret = new_secret()
         token: Token = await self._state_client.propose(
             lambda at: RotateToken(
@@ -133,11 +194,31 @@ class UserService:
         )
         return self._token_view(token, secret)
 
+    def _managed_token(self, caller: Caller, token_id: str) -> Token:
+        """Return a token that the caller may manage. Raises NotFound, also for another user's."""
+        token = self._state_client.state.tokens.get(token_id)
+        if token is None or not caller.may_manage_tokens_of(token.user):
+            raise NotFound("no such token")
+        return token
+
+    def _require_no_longer_life(self, caller: Caller, token: Token) -> None:
+        """Raise Forbidden if a rotation would give a user's token a value that outlives it."""
+        limit = self._own_expiry(caller, token.user)
+        rotated = msgspec.structs.replace(token, rotated_at=self._state_client.now())
+        expiry = self._policy.expiry_of(rotated)
+        if limit is not None and (expiry is None or expiry > limit):
+            raise Forbidden(
+                f"cannot rotate {token.name}: the new value would outlive {caller.name}, which "
+                f"expires on {iso_utc(limit)}",
+                hint="Sign in to the web UI, and rotate it under Settings → API tokens.",
+            )
+
     @implements(ops.LIST_TOKENS)
     async def list_tokens(self, caller: Caller, query: ops.PageQuery) -> ops.TokenPage:
-        caller.require("admin")
+        caller.require_token_management()
         state = await self._state_client.read()
-        found = state.tokens.copy_entries().values()
+        tokens = state.tokens.copy_entries().values()
+        found = [it for it in tokens if caller.may_manage_tokens_of(it.user)]
         entries = ((token.name, token.id, token) for token in found)
         shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
         items = [self._token_view(token) for token in shown]
@@ -145,7 +226,12 @@ class UserService:
 
     @implements(ops.REVOKE_TOKEN)
     async def revoke_token(self, caller: Caller, ref: ops.TokenRef) -> None:
-        caller.require("admin")
+        caller.require_token_management()
+        if not caller.may("admin"):
+            await self._state_client.read()
+            if self._state_client.original_outcome(RevokeToken):
+                return
+            self._managed_token(caller, ref.id)
         await self._state_client.propose(
             lambda at: RevokeToken(at=at, by=caller.name, token_id=ref.id)
         )
@@ -262,6 +348,25 @@ class UserService:
             password=await hash_password(wanted.password),
             created_at=self._state_client.now(),
         )
+
+
+def _token_permissions(wanted: ops.NewToken, user: User | None) -> tuple[Role, Grants]:
+    if user is not None:
+        return user.role, user.grants
+    default_role: Role = "operator" if OPERATOR_SCOPES & {*wanted.scopes} else "viewer"
+    return role_with(wanted.role, wanted.grants, otherwise=default_role), wanted.grants or ()
+
+
+def _expiry_within(limit: _Limit | None, wanted: datetime | None) -> datetime | None:
+    """Return the expiry of a new token, by default the limit. Raises Invalid for a later one."""
+    if limit is None:
+        return wanted
+    if wanted is None:
+        return limit.at
+    if wanted > limit.at + _CLIENT_CLOCK_SKEW:
+        message = f"must not be after {iso_utc(limit.at)}, because {limit.reason}"
+        raise Invalid([FieldError("expires_at", message)])
+    return min(wanted, limit.at)
 
 
 def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "viewer") -> Role:

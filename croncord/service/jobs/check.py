@@ -112,7 +112,7 @@ class JobCheck:
         saved = state.job_version(job.id, job.version)
         if saved is None:
             return []
-        found = await ScriptWarnings(self._scripts, caller.name).of(saved.spec)
+        found = await ScriptWarnings(self._scripts, caller.quota_name).of(saved.spec)
         found += event_warnings(state, caller, saved.spec, saved)
         return [*found, *turned_off_warnings(state, caller, saved.spec, saved, now)]
 
@@ -156,7 +156,7 @@ class JobCheck:
     @implements(ops.CHECK_JOBS)
     async def changes(self, caller: Caller, check: ops.ChangesCheck) -> ChangesReport:
         caller.require("viewer")
-        async with self._change_slots.hold(caller.name):
+        async with self._change_slots.hold(caller.quota_name):
             await self._state_client.read()
             return await self._changes(caller.for_dry_run().overriding(check.override), check.body)
 
@@ -209,7 +209,7 @@ class JobCheck:
     async def _warner(
         self, caller: Caller, specs: Iterable[JobSpec], draft: ClusterState | None = None
     ) -> JobWarnings:
-        scripts = ScriptWarnings(self._scripts, caller.name)
+        scripts = ScriptWarnings(self._scripts, caller.quota_name)
         await scripts.prepare(specs)
         state = self._state_client.state
         now = self._state_client.now()
@@ -333,7 +333,7 @@ class JobCheck:
         text = script if isinstance(script, str) else ""
         facts = script_facts(text, in_container=has_image(fields))
         checked = Script(text, has_image(fields), crontab_line(spec) if spec else None)
-        [verdict] = await self._scripts.verdicts(caller.name, [checked])
+        [verdict] = await self._scripts.verdicts(caller.quota_name, [checked])
         findings = (*facts.notes, *verdict.findings)
         return ops.ScriptReport.of(
             facts,

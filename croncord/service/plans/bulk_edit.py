@@ -105,7 +105,7 @@ class BulkEditService:
         results: _Results,
     ) -> None:
         client = self._state_client
-        scripts = ScriptWarnings(self._scripts, caller.name)
+        scripts = ScriptWarnings(self._scripts, caller.quota_name)
         await scripts.prepare(it.old.spec for it in steps if it.old and items[it.name].warnings)
         current = JobWarnings(
             client.state, caller, client.now(), client.node_reports(), scripts=scripts

@@ -145,7 +145,7 @@ class PlanService:
         caller.require_some_job("edit")
         _check_counts(desired)
         client = self._state_client
-        async with self._slots.hold(caller.name):
+        async with self._slots.hold(caller.quota_name):
             state = await client.read()
             comparison = Comparison(state, self._patterns, caller, client.now())
             if client.leader() is None:
@@ -155,7 +155,7 @@ class PlanService:
                 await rules(comparison)
             draft = JobDraft(client, self._patterns, caller)
             changes = await StepCheck(comparison, draft, desired.versions).run()
-            scripts = ScriptWarnings(self._scripts, caller.name)
+            scripts = ScriptWarnings(self._scripts, caller.quota_name)
             # Changed jobs first, in case the time is not enough for all.
             await scripts.prepare(it.spec for it in changes if it.spec)
             await scripts.prepare(it.spec for it in comparison.steps if it.spec and not it.errors)

@@ -77,7 +77,8 @@ def tokens_in_use(
 
     A token is in use if it, or a webhook or ping URL that it created, was used in the last quarter
     of its lifetime and in its last 35 days. It counts as replaced when a newer token that was
-    created with the same name has taken over its requests.
+    created with the same name has taken over its requests. The requests of a user's token do
+    not count, because that user renews it without an admin.
     """
     used = [it for it in state.tokens.values() if it.last_used_on]
     ending = [(it, expiry) for it in used if (expiry := _near_expiry(it, policy, now))]
@@ -89,7 +90,7 @@ def tokens_in_use(
         since = expiry.ends_at - min(expiry.lifetime / 4, _USE_PERIOD)
         other = newest[_base_name(token)]
         is_replaced = other is not token and token.last_used_on <= _day(other.created_at)
-        has_requests = token.last_used_on >= _day(since) and not is_replaced
+        has_requests = token.last_used_on >= _day(since) and not (is_replaced or token.user)
         if has_requests or url_uses.get(f"token:{token.name}", since) > since:
             yield token.id, expiry
 

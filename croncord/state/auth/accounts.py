@@ -18,12 +18,34 @@ def find_account(state: ClusterState, name: str) -> User | Token | None:
     return state.users.get(own_name) if kind == "user" else None
 
 
+def tokens_of(state: ClusterState, user: str) -> list[Token]:
+    """Return the tokens that belong to a user, by ID."""
+    return sorted((it for it in state.tokens.values() if it.user == user), key=lambda it: it.id)
+
+
+def dependent_tokens(state: ClusterState, account: User | Token | None) -> list[Token]:
+    """Return the tokens that end with an account.
+
+    These are a user's tokens, and those that one of them has created for the same user.
+    """
+    if isinstance(account, User):
+        return tokens_of(state, account.name)
+    if account is None or not account.user:
+        return []
+    others = [it for it in tokens_of(state, account.user) if it.id != account.id]
+    found = [account]
+    for creator in found:  # the list grows during iteration
+        found += [it for it in others if it.created_by == f"token:{creator.name}"]
+        others = [it for it in others if it not in found]
+    return found[1:]
+
+
 def owners_of(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the owners of a user or token. Names with a common owner count as one user.
 
     A token's owners are the accounts that received its secret, traced back through other tokens to
     users or the local admin token. If a stored token lacks its owners, only tokens that still
-    exist can be traced.
+    exist can be traced. A user's token also has that user as an owner.
 
     Tokens that one admin created or rotated thus count as one user, as do those of all local admin
     tokens.

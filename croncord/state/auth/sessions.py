@@ -5,6 +5,8 @@ import msgspec
 
 from croncord.domain.auth.credentials import Link, User
 from croncord.domain.model import Instant, Name
+from croncord.state.auth.accounts import tokens_of
+from croncord.state.auth.tokens import drop_tokens
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -40,12 +42,18 @@ class EndSessions(Command[User], frozen=True, kw_only=True, tag="EndSessions"):
     name: Name
 
     def apply(self, state: ClusterState) -> Outcome[User]:
-        """Invalidate all session cookies of a user."""
+        """Invalidate all session cookies of a user.
+
+        An SSO user also loses their API tokens, because only a sign-in shows whether the identity
+        provider still admits them.
+        """
         user = state.users.get(self.name)
         if user is None:
             return refuse("not_found", "no such user")
         user = msgspec.structs.replace(user, epoch=user.epoch + 1)
         state.users[user.name] = user
+        if user.account is not None:
+            drop_tokens(state, tokens_of(state, user.name))
         return Outcome(user)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

@@ -4,8 +4,11 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Account, Grants, Role, User
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Name
 from croncord.state.audit import permissions_text
+from croncord.state.auth.accounts import tokens_of
+from croncord.state.auth.tokens import drop_tokens, update_tokens_of
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -24,6 +27,8 @@ class PutUser(Command[User], frozen=True, kw_only=True, tag="PutUser"):
             return refuse("conflict", f"user {self.user.name!r} already exists", "name")
         if self.must_exist and self.user.name not in state.users:
             return refuse("not_found", "the user no longer exists")
+        if self.user.role != "admin" and _must_stay_admin(state, self.user.name):
+            return refuse("last_admin", f"{self.user.name} is the last admin")
         return _put_user(state, self.user)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -31,8 +36,15 @@ class PutUser(Command[User], frozen=True, kw_only=True, tag="PutUser"):
         return AuditText(action, f"user:{self.user.name}", permissions_text(self.user))
 
 
+def _must_stay_admin(state: ClusterState, name: str) -> bool:
+    if not state.has(Rule.LAST_ADMIN):
+        return False
+    return [it.name for it in state.users.values() if it.role == "admin"] == [name]
+
+
 def _put_user(state: ClusterState, user: User) -> Outcome[User]:
     state.users[user.name] = user
+    update_tokens_of(state, user)
     if user.role != "admin":
         drop_join_tokens_of(state, f"user:{user.name}")
     return Outcome(user)
@@ -48,7 +60,10 @@ class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
     grants: Grants = ()
 
     def apply(self, state: ClusterState) -> Outcome[User]:
-        """Create or update the user of an SSO account. Rejects a name that another user has."""
+        """Create or update the user of an SSO account. Rejects a name that another user has.
+
+        The provider can demote even the last admin, who must not keep a role that it has withdrawn.
+        """
         user = state.user_with(self.account)
         if user is None:
             if self.name in state.users:
@@ -100,16 +115,19 @@ class ChangePassword(Command[User], frozen=True, kw_only=True, tag="ChangePasswo
 
 
 class RemoveUser(Command[User], frozen=True, kw_only=True, tag="RemoveUser"):
-    """Remove a user."""
+    """Remove a user and their API tokens."""
 
     name: Name
 
     def apply(self, state: ClusterState) -> Outcome[User]:
+        if _must_stay_admin(state, self.name):
+            return refuse("last_admin", f"{self.name} is the last admin")
         user = state.users.pop(self.name, None)
         if user is None:
             return refuse("not_found", "no such user")
         state.views.pop(f"user:{self.name}", None)  # a new user of that name must not get them
         drop_join_tokens_of(state, f"user:{self.name}")
+        drop_tokens(state, tokens_of(state, self.name))
         return Outcome(user)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

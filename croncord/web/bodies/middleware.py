@@ -77,7 +77,7 @@ async def _sender_of(request: web.Request) -> Sender:
     if request.path.startswith(SECRET_PREFIXES):
         return Sender(WEBHOOKS, request.match_info["key"])
     if caller := await auth.find_caller(request):
-        return Sender(USERS, caller.name)
+        return Sender(USERS, caller.quota_name)
     return Sender(ANONYMOUS, auth.address_of(request))
 
 

@@ -49,7 +49,7 @@ CORE_SETTINGS: Final = (
         "API tokens",
         "/settings/tokens",
         "Access for the CLI, CI and scripts",
-        _is_admin,
+        lambda caller: caller.may_manage_tokens,
         topic="Access",
     ),
     SettingsLink(

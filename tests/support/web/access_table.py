@@ -222,7 +222,7 @@ ROWS = (
         """,
     ),
     Row(
-        "Manage users, tokens, sessions, secrets, channels, git sources, nodes and the cluster; create backups",
+        "Manage users, all tokens, sessions, secrets, channels, git sources, nodes and the cluster; create backups",
         "– – ✓ – – – – – – –",
         """
         PUT /api/v1/sources/{source}

@@ -305,7 +305,11 @@ STATES = {
     "GET /settings/retention": ["/settings/retention"],
     "GET /settings/label-limits": ["/settings/label-limits"],
     "GET /settings/new-user": ["/settings/new-user"],
-    "GET /settings/new-token": ["/settings/new-token"],
+    "GET /settings/new-token": [
+        "/settings/new-token",
+        "/settings/new-token?user=eve",
+        "/ | as eve | go /settings/new-token",
+    ],
     "GET /settings/new-secret": ["/settings/new-secret"],
     "GET /settings/users": [
         "/settings/users",

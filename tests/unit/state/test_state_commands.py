@@ -323,7 +323,7 @@ def test_tokens_and_users_come_and_go():
 
 def test_a_user_who_knows_the_current_password_changes_it_and_nothing_else():
     cluster = Cluster()
-    user = User(name="ada", role="admin", password="old", created_at=NOON)
+    user = User(name="ada", role="operator", password="old", created_at=NOON)
     cluster.do(PutUser(at=NOON, user=user))
 
     def change(name, known):

@@ -176,7 +176,7 @@ async def test_new_token_cannot_outlast_the_maximum_age(backend):
     async with open_pages(node) as page_client:
         await page_client.sign_in()
         page = await page_client.text("/settings/new-token")
-    assert "30 days after creation or rotation" in page
+    assert "30 days (maximum)" in page
     assert "Never expires" not in page
 
 
@@ -254,3 +254,41 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(backend):
         await services.get(OffboardingService).created_by(
             OPERATOR, CreatorQuery(created_by="user:ada")
         )
+
+
+async def test_token_of_a_password_user_is_rejected_without_password_sign_in(backend):
+    await backend.add_user("bob")
+    token = await backend.services.users.create_token(OPERATOR, {"name": "laptop"})
+    _, cookie = await backend.services.access.sign_in_token(token.token, SHARED)
+    access = restarted(backend, password_sign_in=False).services.access
+    with pytest.raises(Unauthenticated, match="password sign-in is turned off"):
+        await access.authenticate_token(token.token, SHARED)
+    assert access.session(cookie, SHARED) is None
+
+
+async def test_users_token_cannot_reset_its_own_age(backend):
+    await backend.add_user("bob")
+    token = await backend.services.users.create_token(OPERATOR, {"name": "laptop"})
+    services = restarted(backend, token_max_age_days=30).services
+    caller = await services.access.authenticate_token(token.token, SHARED)
+    await backend.clock.advance(DAY)
+    with pytest.raises(Forbidden, match="would outlive"):
+        await services.users.rotate_token(caller, TokenRef(id=token.id))
+    await services.users.rotate_token(OPERATOR, TokenRef(id=token.id))
+
+
+async def test_viewer_manages_their_own_token_in_the_web_ui(backend):
+    await create_token(backend)
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("viewer")
+        form = await page_client.text("/settings/new-token")
+        check_html(form)
+        assert 'name="role"' not in form
+        answer = await page_client.post("/settings/tokens", name="laptop", user="the-viewer")
+        assert "Copy the token now" in await answer.text()
+        (token,) = (it for it in backend.replica.state.tokens.values() if it.user)
+        page = await page_client.text("/settings/tokens")
+        assert ("the-viewer/laptop" in page, page.count("/revoke")) == (True, 1)
+        assert (await page_client.post(f"/settings/tokens/{token.id}/rotate")).status == 200
+        assert (await page_client.post(f"/settings/tokens/{token.id}/revoke")).status == 303
+    assert token.id not in backend.replica.state.tokens

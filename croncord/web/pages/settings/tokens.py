@@ -56,13 +56,22 @@ class TokenPages:
 
     async def show_new(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
         caller = auth.caller(request)
-        caller.require("admin")
+        caller.require_token_management()
+        users: list[str] = []
+        if caller.may("admin"):
+            listed = await self._users.list_users(caller, ops.PageQuery(limit=1000))
+            users = [it.name for it in listed.items]
+            user = text_of(form.post, "user") if form.error else request.query.get("user", "")
+        else:
+            user = caller.user
         context = {
             "form": form,
+            "user": user,
+            "users": users,
             "known_tags": await KnownTags.load(self._services, caller),
             "permissions": PermissionsForm.posted(form.post),
             "scopes": get_args(Scope),
-            "lifetimes": _lifetimes(self._services.policy.token_max_age_days),
+            "lifetimes": _lifetimes(self._users.max_token_days(user)),
         }
         return await self._frame.page(request, "token_new.html", context, status=form.status)
 
@@ -71,9 +80,11 @@ class TokenPages:
         post = await form_of(request)
         caller = auth.caller(request)
         try:
-            fields: dict[str, Any] = {"name": text_of(post, "name")} | PermissionsForm.posted(
-                post
-            ).fields()
+            fields: dict[str, Any] = {"name": text_of(post, "name")}
+            if user := text_of(post, "user"):
+                fields["user"] = user
+            else:
+                fields |= PermissionsForm.posted(post).fields()
             if scopes := [str(scope) for scope in post.getall("scope", [])]:
                 fields["scopes"] = scopes
             if days := text_of(post, "expires"):
@@ -103,7 +114,9 @@ class TokenPages:
 
     async def revoke_token(self, caller: Caller, post: Form) -> web.Response:
         token = self._services.replica.state.tokens.get(str(post["id"]))
-        left = await leftovers_text(self._services, caller, f"token:{token.name}") if token else ""
+        left = ""
+        if token and caller.may_manage_tokens_of(token.user):
+            left = await leftovers_text(self._services, caller, f"token:{token.name}")
         await self._users.revoke_token(caller, ops.TokenRef(id=str(post["id"])))
         return see_other(HERE, f"Token revoked.{left}")
 
@@ -113,4 +126,4 @@ def _lifetimes(max_age_days: int) -> tuple[tuple[str, str], ...]:
     if not max_age_days:
         return _LIFETIMES
     shorter = (it for it in _LIFETIMES if it[0] and int(it[0]) < max_age_days)
-    return (("", f"{max_age_days} days after creation or rotation (maximum)"), *shorter)
+    return (("", f"{max_age_days} days (maximum)"), *shorter)

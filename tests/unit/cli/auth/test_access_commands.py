@@ -40,7 +40,21 @@ def test_a_rotated_token_is_printed_alone(croncord):
     assert croncord("--token", out.strip(), "job", "list")[0] == 0
 
 
+def test_user_manages_their_own_tokens(croncord, node):
+    node.do(node.backend.add_user("zoe", "viewer"))
+    croncord("token", "create", "desk")
+    zoe = ("--token", croncord("token", "create", "laptop", "--user", "zoe")[1].strip())
+    assert "Token zoe/desk, role viewer." in croncord(*zoe, "token", "create", "desk")[2]
+    listed = json.loads(croncord(*zoe, "token", "list", "--json")[1])["items"]
+    assert [it["name"] for it in listed] == ["zoe/desk", "zoe/laptop"]
+    assert croncord(*zoe, "token", "rotate", "desk")[0] == 0
+    assert croncord(*zoe, "token", "revoke", "desk")[1] == "Revoked zoe/desk.\n"
+    assert "ended with this user: zoe/laptop." in croncord("user", "remove", "zoe")[2]
+    assert croncord(*zoe, "job", "list")[0] == 4
+
+
 def test_a_user_is_changed_and_signed_out(croncord, node):
+    node.do(node.backend.add_user("max", "admin"))
     node.do(node.backend.add_user("zoe", "viewer"))
     status, out, _ = croncord("user", "edit", "zoe", "--role", "operator", "--tag", "team-a")
     assert (status, out) == (0, "Updated zoe, role operator of team-a.\n")

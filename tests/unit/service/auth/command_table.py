@@ -42,6 +42,7 @@ RIGHTS = {
     "anyone": Right("a client, for its own sign-in or request", is_limited=True),
     "own": Right("an account, for itself", "✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓ ✓", is_limited=True),
     "password": Right("a user who knows the password", "✓ ✓ ✓ ✓ ✓ ✓ – – – –", is_limited=True),
+    "user": Right("a user, for their own API tokens", is_limited=True),
     "url": Right("the holder of a webhook or ping URL, as its creator", is_limited=True),
     "run": Right("an operator of the job", "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓", is_limited=True),
     "approve": Right("an approver of the job", "– ✓ ✓ – ✓/404 ✓/– – – – –", is_limited=True),
@@ -215,9 +216,9 @@ SendTest            | a channel                 | admin    | POST /api/v1/notifi
 SetNotifySettings   | notification settings     | admin    | PUT /api/v1/notifications/settings            | channels                          |
 PutUser             | a user                    | admin    | POST /api/v1/users                            | accounts nodes                    |
 RemoveUser          | a user                    | admin    | DELETE /api/v1/users/{name}                   | accounts views nodes              |
-PutToken            | an API token              | admin    | POST /api/v1/tokens                           | accounts                          |
-RotateToken         | an API token              | admin    | POST /api/v1/tokens/{id}/rotate               | accounts                          |
-RevokeToken         | an API token              | admin    | DELETE /api/v1/tokens/{id}                    | accounts views nodes              |
+PutToken            | an API token              | user     |                                               | accounts                          |
+RotateToken         | an API token              | user     |                                               | accounts                          |
+RevokeToken         | an API token              | user     |                                               | accounts views nodes              |
 PutLink             | a sign-in link            | admin    | POST /api/v1/signin-link                      | accounts                          |
 EndAllSessions      | all sessions              | admin    | DELETE /api/v1/sessions                       | accounts                          |
 PutJoinToken        | a join token              | admin    | POST /api/v1/cluster/join-token               | nodes                             |

@@ -97,13 +97,10 @@ async def test_a_wrong_token_is_refused_with_the_field(backend, fields, field):
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_only_admins_see_and_change_users_and_tokens(backend):
+async def test_only_admins_see_and_change_users(backend):
     access, users = backend.services.access, backend.services.users
     for caller in (VIEWER, OPERATOR):
         for ask in (
-            users.list_tokens(caller, PageQuery()),
-            users.create_token(caller, {"name": "a"}),
-            users.revoke_token(caller, TokenRef(id="x")),
             users.list_users(caller, PageQuery()),
             users.create_user(caller, Creation(body={"name": "a", "password": PASSWORD})),
             users.remove_user(caller, UserRef(name="a")),
@@ -160,6 +157,7 @@ async def test_a_session_of_a_clock_that_was_ahead_is_not_good_for_days(timed):
 
 
 async def test_a_session_follows_its_user(backend):
+    await backend.add_user("ada", "admin")
     await backend.add_user("eve", "admin")
     _, cookie = await backend.services.access.sign_in("eve", PASSWORD, HERE)
     await backend.add_user("eve", "viewer", "another password")

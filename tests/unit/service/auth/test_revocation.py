@@ -39,13 +39,14 @@ async def test_a_link_signs_in_as_its_creator_and_ends_with_that_user(backend):
     assert (caller.name, caller.role) == ("user:ada", "admin")
     assert access.session(cookie, HERE) == caller
     setup = await access.make_link(ada, "setup")
+    await backend.add_user("zoe", "admin")
     await users.remove_user(ADMIN, UserRef(name="ada"))
     assert access.session(cookie, HERE) is None
     with pytest.raises(NotFound, match="no longer has admin access"):
         await access.use_link(unused, HERE)
     with pytest.raises(NotFound, match="no longer has admin access"):
         await access.set_up(setup, "eve", PASSWORD, HERE)
-    assert not backend.replica.state.users
+    assert set(backend.replica.state.users) == {"zoe"}
 
 
 @pytest.mark.heavy

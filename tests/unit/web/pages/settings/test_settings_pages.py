@@ -129,12 +129,12 @@ async def test_a_non_admin_sees_their_own_account_and_can_sign_out_everywhere(ba
         assert "Sign out everywhere" in await page_client.text("/settings/account")
         page = await page_client.text("/settings")
         check_html(page)
-        assert "API tokens" not in page
+        assert "API tokens" in page
         assert ("Secrets" in page) == (role == "operator")
         for path in ("users", "tokens", "secrets", "label-limits", "retention", "users/x/remove"):
             answer = await page_client.post(f"/settings/{path}", name="AB", value="long enough")
             assert answer.status in {403, 422}, path
-        for path in ("users/x", "new-user", "new-token", "new-secret", "label-limits", "retention"):
+        for path in ("users/x", "new-user", "new-secret", "label-limits", "retention"):
             assert (await page_client.get(f"/settings/{path}")).status == 403, path
         assert (await page_client.post("/logout", everywhere="yes")).status == 303
         assert (await page_client.get("/settings")).status == 303
@@ -261,7 +261,7 @@ async def test_a_rejected_token_form_keeps_its_choices(page_client):
 
 @pytest.mark.parametrize(
     ("role", "allowed"),
-    [("viewer", []), ("operator", ["secrets"]), ("admin", ["secrets", "users", "tokens"])],
+    [("viewer", ["tokens"]), ("operator", ["secrets", "tokens"]), ("admin", ["secrets", "users", "tokens"])],
 )
 async def test_navigation_and_anchors_offer_the_pages_of_the_role(backend, role, allowed):
     async with open_pages(backend) as page_client:
@@ -293,6 +293,7 @@ async def test_the_menu_of_a_secret_opens_the_form_with_its_name(page_client):
 
 
 async def test_a_limited_operator_sees_no_other_secrets_or_tags(page_client):
+    await page_client.backend.add_user("zoe", "admin")
     await page_client.backend.job(tags=["payroll"])
     await page_client.post("/settings/secrets", name="PAYROLL", value=SECRET, tags="payroll")
     await page_client.post("/settings/secrets", name="SHOP_KEY", value=SECRET, tags="shop")
