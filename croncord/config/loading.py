@@ -53,7 +53,7 @@ def load_settings(
 
     `place_of` reads the node identity stored in a data directory, which supplies defaults.
     """
-    given = _given(flags, environment, config_file)
+    given = given_settings(flags, environment, config_file)
     data_dir = _data_dir(given, environment)
     known = place_of(data_dir)
     _check_owner(given.get("name"), known.identity.name, data_dir)
@@ -72,12 +72,13 @@ def configured_data_dir(
     flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None
 ) -> Path:
     """Return the data directory of `load_settings` without reading it. Raises ConfigError."""
-    return _data_dir(_given(flags, environment, config_file), environment)
+    return _data_dir(given_settings(flags, environment, config_file), environment)
 
 
-def _given(
+def given_settings(
     flags: Mapping[str, Any], environment: Mapping[str, str], config_file: Path | None
 ) -> dict[str, Any]:
+    """Return the settings as written, without defaults and checks. Raises ConfigError."""
     given = read_config_file(config_file, Settings.__struct_fields__) if config_file else {}
     given |= _from_environment(environment)
     given |= {key: value for key, value in flags.items() if value is not None}

@@ -107,6 +107,7 @@ from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.adoptions.table import is_adopted_on
 from croncord.state.port import AWAITED_CONVERSION, nothing_to_wait_for
 from croncord.storage.heap import keep_returning_free_memory
+from croncord.upgrades import former_user
 from croncord.upgrades.host import repair_host
 from croncord.upgrades.start import prepare_conversion
 from croncord.web.peer_routes import PeerRoutes, peer_routes
@@ -169,7 +170,8 @@ async def serve(
                     await _start_unless_stopped(daemon)
                 return await daemon.over
             finally:
-                daemon.liveness.ending(changes_role=DataDir(settings.data_dir).needs_restart)
+                restarts = DataDir(settings.data_dir).needs_restart or former_user.must_restart()
+                daemon.liveness.ending(changes_role=restarts)
 
 
 async def _start_unless_stopped(daemon: "Daemon") -> None:
@@ -632,6 +634,13 @@ class Daemon(BackgroundTasks):
         await publish_public_url(self._settings, self._replica, self._clock)
         if self._settings.role == "worker":
             await self._become_worker()
+        elif await former_user.wait_for_turn(self._settings.name, self._replica, self._clock):
+            self._restart_as_root()
+
+    def _restart_as_root(self) -> None:
+        if not self._services.cluster.is_stopping and not self.over.done():
+            former_user.end_stay()
+            self._end(0)
 
     async def _become_worker(self) -> None:
         await become_worker(

@@ -13,15 +13,12 @@
 
 import contextlib
 import logging
-import os
 import secrets
 import shlex
 import shutil
-import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from datetime import datetime
 from pathlib import Path
-from typing import NoReturn
 
 import msgspec
 
@@ -480,9 +477,3 @@ def cluster_secret(settings: Settings, node_dir: DataDir) -> bytes | None:
 def place_of(data_dir: Path) -> StoredIdentity:
     """Return the stored node identity and cluster URLs, for `load_settings`."""
     return DataDir(data_dir).place()
-
-
-def reexec_process(environment: Mapping[str, str]) -> NoReturn:
-    """Re-execute this process, so that it starts in the role stored in the data directory."""
-    command = [sys.executable, *sys.orig_argv[1:]]
-    os.execve(sys.executable, command, environment)  # noqa: S606  # itself

@@ -12,16 +12,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from croncord.cli.errors import report
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, choose_common_options, size
-from croncord.config.loading import load_settings
+from croncord.config.loading import configured_data_dir, given_settings, load_settings
 from croncord.config.setting_table import SETTING_GROUPS, Setting
 from croncord.config.settings import Settings
 from croncord.config.validation import check_worker
 from croncord.daemon.container.init import start_as_child
 from croncord.daemon.daemon_log import configure_log, is_journal
-from croncord.daemon.data_dir import DataDir, reexec_process
+from croncord.daemon.data_dir import DataDir
+from croncord.daemon.restart import restart
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.ownership import checked_place_of
@@ -31,6 +34,7 @@ from croncord.node.host.daemon_process import raise_open_files
 from croncord.node.host.systemd import START_WAIT_SECONDS, MountWait
 from croncord.state.tables.digest_check import check_digest_encoding
 from croncord.storage.heap import configure_heap
+from croncord.upgrades import former_user
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
@@ -123,8 +127,11 @@ def _argparse_options(setting: Setting) -> dict[str, Any]:
 
 def read_settings(args: argparse.Namespace) -> Settings:
     """Merge flags, environment and file. Raises ConfigError."""
-    flags = {name: getattr(args, name, None) for name in Settings.__struct_fields__}
-    return load_settings(flags, os.environ, args.config, place_of=checked_place_of)
+    return load_settings(_flags(args), os.environ, args.config, place_of=checked_place_of)
+
+
+def _flags(args: argparse.Namespace) -> dict[str, Any]:
+    return {name: getattr(args, name, None) for name in Settings.__struct_fields__}
 
 
 def _serve(args: argparse.Namespace) -> int:
@@ -147,7 +154,7 @@ def _run_node(args: argparse.Namespace) -> int:
     try:
         settings = _prepare_unix_users(args)
         check_digest_encoding()
-    except ConfigError as error:
+    except CronCordError as error:
         return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)
     raise_open_files()
@@ -161,8 +168,8 @@ def _run_node(args: argparse.Namespace) -> int:
         gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, echo=print_flushed, reread=partial(read_settings, args)))
-        if was_member and node_dir.needs_restart:
-            reexec_process(environment)  # in its new role
+        if (was_member and node_dir.needs_restart) or former_user.must_restart():
+            restart(environment)  # in its new role, or as root
     except CronCordError as error:
         status = _report_fatal(error)
     if status == NodeRemoved.exit_code:
@@ -173,7 +180,15 @@ def _run_node(args: argparse.Namespace) -> int:
 
 def _prepare_unix_users(args: argparse.Namespace) -> Settings:
     """Return the settings, once this process and the node's files have their users."""
-    return set_up_unix_users(read_settings(args))
+    configure_log(args.log_level or "info", args.log_format or "text")
+    flags = _flags(args)
+    data_dir = configured_data_dir(flags, os.environ, args.config)
+    former_user.choose_user(data_dir, given_settings(flags, os.environ, args.config), args.config)
+    if not former_user.is_former_user():
+        return set_up_unix_users(read_settings(args))
+    args.data_dir = str(data_dir)  # its default depends on the user
+    settings = read_settings(args)
+    return msgspec.structs.replace(settings, job_user="", allow_other_users=False, helper_user="")
 
 
 def _wait_for_mounts() -> None:

@@ -20,7 +20,7 @@ from croncord.daemon.setup.ownership import check_writable, owner_of
 from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.errors import ConfigError, StartBlocked
 from croncord.node.host.user_probe import may_switch_users
-from croncord.node.process.job_users import Account, JobUsers, can_enter, permits
+from croncord.node.process.job_users import Account, JobUsers, can_change, can_enter, permits
 from croncord.node.shim.rundir import StartRefused
 from croncord.storage.file_modes import user_name
 from croncord.storage.private_file import write_private
@@ -212,16 +212,3 @@ def _reachable_keys(settings: Settings, account: Account) -> Iterator[str]:
     for path in (settings.data_dir, *keys):
         if can_change(account, path):
             yield f"{account.name} can change {path}"
-
-
-def can_change(account: Account, path: Path) -> bool:
-    """Return whether an account can write to a file or directory, or put another in its place."""
-    real = path.resolve()
-    for each in {real, *real.parents, *path.parents}:
-        status = each.stat()
-        if status.st_uid == account.uid:
-            return True
-        is_sticky_parent = each != real and status.st_mode & stat.S_ISVTX
-        if permits(account, status, os.W_OK) and not is_sticky_parent:
-            return True
-    return False

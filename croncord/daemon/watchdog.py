@@ -75,9 +75,7 @@ class Watchdog:
         A role change continues in the same process, so it is not reported as a stop.
         """
         self._is_working = lambda: True
-        self._describe = lambda: (
-            "changing role" if changes_role else "stopping; running jobs continue"
-        )
+        self._describe = lambda: "restarting" if changes_role else "stopping; running jobs continue"
         if not changes_role:
             self._manager.stopping()
         self._manager.status(self._describe())

@@ -34,11 +34,11 @@ from croncord.daemon.data_dir import (
     DataDir,
     check_worker_files,
     cluster_secret,
-    reexec_process,
     rejoin_hint,
     removal_message,
 )
 from croncord.daemon.log_level import LogLevelControl
+from croncord.daemon.restart import restart
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.unix_users import exposure
 from croncord.daemon.watchdog import Watchdog
@@ -62,6 +62,7 @@ from croncord.storage.file_modes import chown_hint
 from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import ca_expiries, calling_context, verifying_context
 from croncord.tls.file_watch import FileWatch
+from croncord.upgrades import former_user
 from croncord.upgrades.host import repair_host
 
 log = logging.getLogger(__name__)
@@ -99,7 +100,7 @@ async def serve_worker(
             probes.not_ready = worker.not_ready
             status = await worker.run()
     if worker.starts_again:
-        reexec_process(environment)
+        restart(environment)
     return status
 
 
@@ -127,7 +128,7 @@ async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
         raise full
     await join(settings, node_dir, clock)
     log.info("%s joined the cluster", settings.name)
-    reexec_process(os.environ)
+    restart(os.environ)
 
 
 def _store_identity(settings: Settings, node_dir: DataDir) -> None:
@@ -334,6 +335,8 @@ class Worker:
         ]
         if self._settings.role in _MEMBER_ROLES:
             parts.append(self._become_member())
+        if former_user.is_former_user():
+            parts.append(self._restart_as_root())
         if self._tls is not None:
             parts.append(self._tls_files.run(self._reload_tls, self._clock))
         if self._settings.capabilities:
@@ -354,6 +357,14 @@ class Worker:
         self._node_dir.prepare_join_as_member()
         self.starts_again = not self._must_stop.is_set()
         self._end()
+
+    async def _restart_as_root(self) -> None:
+        is_due = await former_user.wait_for_turn(self._settings.name, self._attachment, self._clock)
+        if is_due and not self._must_stop.is_set() and not self._exit_status.done():
+            former_user.end_stay()
+            self.starts_again = True
+            self._end()
+        await asyncio.Event().wait()  # a part that ends counts as failed
 
     async def _introduce(self) -> None:
         """Keep this worker's attributes up to date in the replicated state."""
@@ -495,6 +506,8 @@ class Worker:
         name = self._settings.name
         node = self._attachment.state.nodes.get(name)
         if node is None or not node.ephemeral_seconds or not self._node_dir.is_worker_dir:
+            return
+        if former_user.must_restart():
             return
         if self._agent.is_busy():
             log.warning("this ephemeral worker stays registered, because it has active runs")

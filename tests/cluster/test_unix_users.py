@@ -7,6 +7,7 @@ import pytest
 
 from croncord.__main__ import main
 from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
+from tests.support.system.unix_users import reachable
 
 pytestmark = [
     pytest.mark.cluster,
@@ -16,14 +17,6 @@ pytestmark = [
 AS_NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 READS_CHECKOUT = ["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]
 NOT_ROOT = "cannot run as root on w1, because the daemon does not run as root"
-
-
-def reachable(directory):
-    """Let other users traverse the directories that pytest has created."""
-    parents = (it for it in directory.parents if it.name.startswith(("pytest-", "popen-")))
-    for each in (directory, *parents):
-        each.chmod(0o755)
-    return directory
 
 
 def make_unprivileged(node):

@@ -11,7 +11,7 @@ SUITES = ("slow", "guard", "browser", "hostile", "cluster", "simulation", "heavy
 GATE_FILES = {
     "tests/cluster": """
         access_everywhere backup_and_restore beginner_pages conversion graceful_shutdown
-        idempotency_failover logs_as_printed logs_live membership notifications python_client recorded_data rolling_upgrade
+        idempotency_failover job_isolation logs_as_printed logs_live membership notifications python_client recorded_data rolling_upgrade
         runs_survive stalled_leader team_isolation unix_users waiting_failover worker_identity workers
     """,
     "tests/browser": """

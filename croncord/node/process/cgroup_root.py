@@ -185,7 +185,7 @@ def _base(own: Path, *, is_systemd: bool) -> Path | None:
     candidates = (own.parent, own) if own.name == SUBGROUP else (own,)
     for path in candidates:
         # For other users than root, write access is proof of delegation.
-        if _is_writable(path) and (os.geteuid() != 0 or not is_systemd or _is_marked(path)):
+        if _is_writable(path) and (os.geteuid() != 0 or not is_systemd or is_delegated(path)):
             return path
     return None
 
@@ -249,7 +249,7 @@ def _delegated_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hi
     if not is_systemd:
         return controlled
     # systemd marks only one hierarchy but delegates the same path in all.
-    marked = {one.inner for one in found if _is_marked(Path(one.own))}
+    marked = {one.inner for one in found if is_delegated(Path(one.own))}
     return [one for one in controlled if one.inner in marked]
 
 
@@ -273,7 +273,7 @@ def _is_writable(directory: Path) -> bool:
     return os.access(directory, os.W_OK) and os.access(directory / "cgroup.procs", os.W_OK)
 
 
-def _is_marked(directory: Path) -> bool:
+def is_delegated(directory: Path) -> bool:
     for mark in _MARKS:
         with contextlib.suppress(OSError):  # no such mark
             if os.getxattr(directory, mark) == b"1":

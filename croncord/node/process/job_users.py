@@ -2,6 +2,7 @@
 
 import os
 import pwd
+import stat
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
@@ -52,7 +53,11 @@ def find_account(user: str) -> Account:
         # A container may run under a UID that has no name.
         own = str(own_uid)
         return Account(own, FALLBACK_HOME, FALLBACK_SHELL, own_uid, os.getegid(), (), False)
-    is_other = entry.pw_uid != own_uid
+    return account_of(entry)
+
+
+def account_of(entry: pwd.struct_passwd) -> Account:
+    is_other = entry.pw_uid != os.geteuid()
     return Account(
         name=entry.pw_name,
         home=entry.pw_dir or FALLBACK_HOME,
@@ -140,3 +145,16 @@ def permits(account: Account, status: os.stat_result, access: int) -> bool:
 
 def can_enter(account: Account, directory: Path) -> bool:
     return all(permits(account, it.stat(), os.X_OK) for it in (directory, *directory.parents))
+
+
+def can_change(account: Account, path: Path) -> bool:
+    """Return whether an account can write to a file or directory, or put another in its place."""
+    real = path.resolve()
+    for each in {real, *real.parents, *path.parents}:
+        status = each.stat()
+        if status.st_uid == account.uid:
+            return True
+        is_sticky_parent = each != real and status.st_mode & stat.S_ISVTX
+        if permits(account, status, os.W_OK) and not is_sticky_parent:
+            return True
+    return False

@@ -1,0 +1,189 @@
+"""With default settings, a job gets nothing of its node, also after an upgrade from 0.7.0."""
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.releases import release_at
+from tests.support.system.unix_users import (
+    AS_JOB_USER,
+    JOB_UID,
+    host_with_job_user,
+    with_default_users,
+)
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.no_rerun,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root can separate users"),
+]
+
+WHO = '#!/bin/sh\necho "$(id -un) $HOME"'
+PROBE = """#!/bin/sh
+for path in $FILES; do
+  [ -r "$path" ] && echo "reads $path"
+  [ -w "$path" ] && echo "writes $path"
+done
+for pid in $PIDS $PPID; do
+  kill -0 "$pid" 2>/dev/null && echo "signals $pid"
+  cat "/proc/$pid/environ" >/dev/null 2>&1 && echo "traces $pid"
+done
+id -un
+"""
+
+
+class Host:
+    """One node, whose user `croncord` has the data directory as its home, as with the package."""
+
+    def __init__(self, directory):
+        self.fleet = Fleet(directory, 1)
+        self.fleet.token_file.chmod(0o600)
+        self.node = self.fleet["n1"]
+        self.data_dir = self.node.data_dir
+        self._inside = host_with_job_user(directory, self.data_dir)
+
+    def start(self, *, level=None, as_job_user=False, **variables):
+        if self.node.is_alive:
+            assert self.node.stop() == 0
+        if as_job_user and not self.data_dir.exists():
+            self.data_dir.mkdir(mode=0o700)
+            for path in (self.data_dir, self.fleet.token_file):
+                os.chown(path, JOB_UID, JOB_UID)
+        self.node.release = release_at(level) if level else None
+        self.node.inside = [*self._inside, *(AS_JOB_USER if as_job_user else ())]
+        self.node.start(environment=with_default_users() | variables)
+        self.fleet.wait_ready()
+
+    def operator(self):
+        created = self.node.post("/api/v1/tokens", {"name": "ops", "role": "operator"})
+        return {"Authorization": f"Bearer {created['token']}"}
+
+    def save(self, name, script, token=None, **fields):
+        return self.node.call(
+            "PUT", f"/api/v1/jobs/{name}", {"script": script, **fields}, **(token or {})
+        )
+
+    def output(self, name):
+        run = self.fleet.wait_run(self.node.post(f"/api/v1/jobs/{name}/run")["id"])
+        log = self.node.call("GET", f"/api/v1/runs/{run['id']}/log").body.decode()
+        return log.strip() if run["state"] == "succeeded" else run["error"]
+
+    def release_level(self):
+        self.node.post("/api/v1/cluster/release-level")
+        wait_for(lambda: self.node.get("/api/v1/cluster")["level"]["agreed"] == 8)
+
+    def probe(self, token):
+        """Return what an operator's job gets of the node, and its user."""
+        home = self.data_dir / "job-home"
+        own = [home, *home.glob("*"), *self.data_dir.glob(".*"), *self.data_dir.glob("runs/*")]
+        files = [self.fleet.token_file, self.data_dir, *self.data_dir.rglob("*")]
+        files = [it for it in files if not it.is_symlink() and it not in own]
+        files = [it for it in files if it.name not in ("script", "files")]
+        daemon = psutil.Process(self.node.process.pid)
+        pids = [it.pid for it in (daemon, *daemon.children())]
+        environment = {"FILES": " ".join(map(str, files)), "PIDS": " ".join(map(str, pids))}
+        assert "admin.token" in environment["FILES"]
+        assert self.save("probe", PROBE, token, environment=environment).status in (200, 201)
+        return self.output("probe")
+
+
+@pytest.fixture
+def host():
+    with tempfile.TemporaryDirectory() as directory:  # pytest keeps its own directory closed
+        Path(directory).chmod(0o755)
+        host = Host(Path(directory))
+        yield host
+        host.fleet.close()
+
+
+def test_a_new_node_keeps_jobs_out_and_allowing_other_users_changes_no_job(host):
+    host.start()
+    token = host.operator()
+    host.save("plain", WHO)
+    host.save("root", WHO, user="root")
+    assert host.probe(token) == "croncord"
+    assert "the host does not allow other users" in host.output("root")
+    host.start()
+    assert "the host does not allow other users" in host.output("root"), "it is no old node"
+
+    host.start(CRONCORD_ALLOW_OTHER_USERS="true")
+    assert host.output("plain") == f"croncord {host.data_dir}/job-home"
+    assert host.output("root") == "root /root"
+    assert host.save("mine", WHO, token, user="root").status == 403
+    assert host.save("root", "id", token, user="root").status == 403
+    body = {"environment": {"BASH_ENV": "x"}}
+    assert host.node.call("POST", "/api/v1/jobs/root/run", body, **token).status == 403
+
+
+def test_only_admins_put_jobs_on_a_member_of_an_ordinary_user(host):
+    host.start(as_job_user=True)
+    token = host.operator()
+    refused = host.save("mine", WHO, token)
+    assert (refused.status, "the cluster's keys" in refused.json()["detail"]) == (403, True)
+    host.save("admins", WHO)
+    assert host.output("admins").startswith("croncord ")
+    body = {"environment": {"BASH_ENV": "x"}}
+    assert host.node.call("POST", "/api/v1/jobs/admins/run", body, **token).status == 403
+
+    host.start(as_job_user=True, CRONCORD_TRUST_EDITORS="true")
+    assert host.save("mine", WHO, token).status == 201
+    assert host.output("mine").startswith("croncord ")
+    host.start(as_job_user=True)
+    assert "only an admin may save one" in host.output("mine")
+
+
+def test_jobs_of_a_root_node_stay_root_explicitly(host):
+    host.start(level=7)
+    token = host.operator()
+    host.save("old", WHO, token)
+    host.node.post("/api/v1/cluster/hold-level")
+    for level in (None, 7, None):
+        host.start(level=level)
+        assert host.output("old") == "root /root"
+    host.release_level()
+
+    assert host.node.get("/api/v1/jobs/old")["user"] == "root"
+    assert host.save("old", WHO + "\n# edited").json()["user"] == "root"
+    assert host.output("old") == "root /root"
+    assert host.save("old", "id", token).status == 403
+    assert host.probe(token) == "croncord"
+    assert host.save("old", WHO, token, user="croncord").status == 200
+    assert host.output("old").startswith("croncord ")
+
+
+def test_a_node_takes_its_files_from_its_former_user_once_no_rollback_is_possible(host, tmp_path):
+    home = host.data_dir / "job-home"
+    host.start(level=7, as_job_user=True)
+    token = host.operator()
+    host.save("old", f"{WHO} | tee -a notes >/dev/null; tail -n 1 notes; wc -l <notes", token)
+    waits = 'until [ -e go ]; do sleep 0.1; done; echo kept >"$CRONCORD_FILES/a"; echo ended'
+    host.save("long", waits, token)
+    long = host.node.post("/api/v1/jobs/long/run")["id"]
+    wait_for(lambda: host.node.get(f"/api/v1/runs/{long}")["state"] == "running")
+    host.node.post("/api/v1/cluster/hold-level")
+    for count, level in enumerate((None, 7, None), start=1):
+        host.start(level=level, as_job_user=level == 7)
+        assert host.output("old") == f"croncord {home}\n{count}"
+
+    (victim := tmp_path / "victim").mkdir(mode=0o700)
+    (victim / "file").write_text("root's")
+    for link in ("raft/link", "sources", "vault.json", f"runs/{long}.1/contents"):
+        (host.data_dir / link).symlink_to(victim)
+        os.lchown(host.data_dir / link, JOB_UID, JOB_UID)
+    host.release_level()
+    wait_for(lambda: (host.data_dir / "node.json").stat().st_uid == 0)
+    host.fleet.wait_ready()
+
+    assert host.probe(token) == "croncord"
+    assert host.output("old") == f"croncord {home}\n4"
+    host.save("root", WHO, user="root")
+    assert "the host does not allow other users" in host.output("root")
+    shutil.copy(victim / "file", home / "go")
+    ended = host.fleet.wait_run(long)
+    assert (ended["state"], ended["files"]["count"]) == ("succeeded", 1)
+    assert [it.name for it in victim.iterdir()] == ["file"]
