@@ -76,6 +76,11 @@ class Target(Value, frozen=True, kw_only=True):
     on_boot: Annotated[bool, SPARSE] = False
     """Also run once on each matching node when its host boots."""
 
+    @property
+    def is_per_node(self) -> bool:
+        """Whether some runs belong to a node, so that placement cannot choose another."""
+        return self.every_node or self.on_join or self.on_boot
+
 
 class Misfire(Value, frozen=True, kw_only=True):
     """The misfire policy: how to catch up on runs that could not start on time."""

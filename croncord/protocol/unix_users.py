@@ -40,7 +40,7 @@ ROOT_NAMES: Final = ("root", "0")
 def exposed(exposure: str) -> UserFault:
     """Return the fault of a member whose jobs get the cluster's keys."""
     return UserFault(
-        f"{exposure}, so a job there gets the cluster's keys, and only an admin may save one",
+        f"{exposure}; a job there gets the cluster's keys, so only an admin may save one",
         "Ask an admin to save the job, or choose other nodes. The node's owner can start it as "
         "root, or accept this with the setting trust_editors.",
     )
@@ -66,9 +66,12 @@ class UnixUsers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     missing: str = ""
     """Users that recent runs needed and that do not exist."""
 
+    def is_default(self, user: str) -> bool:
+        return user in ("", DEFAULT_JOB_USER, self.own)
+
     def fault(self, user: str, *, needs_own_user: bool = False) -> UserFault | None:
         """Predict why `JobUsers.account` rejects a user. None also if that is unknown."""
-        if user in ("", DEFAULT_JOB_USER, self.own):
+        if self.is_default(user):
             return exposed(self.exposure) if needs_own_user and self.exposure else None
         if _has(self.usable or "", user):
             return None

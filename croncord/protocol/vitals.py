@@ -57,7 +57,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     groups_lack: str = ""
     """Why its runs have no cgroup, or one that lacks some limits; empty if all limits work."""
     daemon_user: str = ""
-    """The Unix user that the daemon runs as."""
+    """The Unix user of jobs that name none."""
     users: UnixUsers | None = None
     certificate_expires_at: datetime | None = None
     """None without a TLS certificate."""

@@ -1,11 +1,11 @@
 """CLI options and display of the permissions (RBAC) of users and tokens."""
 
 import argparse
-from typing import Any, get_args
+from typing import Any, cast, get_args
 
 from croncord.cli.parser import entries
 from croncord.domain.auth.credentials import Role
-from croncord.errors import FieldError, Invalid
+from croncord.domain.auth.user_rights import user_right
 from croncord.operations.auth import MeAnswer, TokenAnswer, UserAnswer, permissions_text
 
 
@@ -27,8 +27,8 @@ def add_permission_options(verb: argparse.ArgumentParser, *, otherwise: str) -> 
         type=entries,
         default=[],
         metavar="USER",
-        help="let this operator's jobs run only as this OS user, or '*' for any; root and the "
-        "daemon's user are allowed only if named here; requires --tag; repeatable",
+        help="let this operator's jobs run as this Unix user, or '*' for any, instead of the default "
+        "user, whose name here is croncord; repeatable",
     )
     verb.add_argument(
         "--run-on",
@@ -36,7 +36,7 @@ def add_permission_options(verb: argparse.ArgumentParser, *, otherwise: str) -> 
         type=entries,
         default=[],
         metavar="LABEL=VALUE",
-        help="let this operator's jobs run only on nodes with this label; requires --tag; repeatable",
+        help="let this operator's jobs run only on nodes with this label; repeatable",
     )
 
 
@@ -47,10 +47,9 @@ def permission_fields(args: argparse.Namespace, otherwise: str = "viewer") -> di
         limits["run_as"] = args.run_as
     if args.run_on:
         limits["run_on"] = args.run_on
-    if args.tags:
-        return {"grants": [{"role": args.role or otherwise, "tags": args.tags, **limits}]}
-    if limits:
-        raise Invalid([FieldError("", "--run-as and --run-on require --tag")])
+    if args.tags or limits:
+        role = args.role or (otherwise if args.tags else "operator")
+        return {"grants": [{"role": role, "tags": args.tags, **limits}]}
     return {"role": args.role} if args.role else {}
 
 
@@ -70,13 +69,14 @@ def job_role(user: UserAnswer) -> str:
 
 
 def may_edit(holder: MeAnswer, job: dict[str, Any]) -> bool:
-    """Whether the grants of a user or token allow editing the job. True without grants."""
-    return not holder.grants or any(
-        grant.role == "operator"
-        and grant.covers(job["tags"])
-        and (job.get("heartbeat") or grant.lets_run(job["user"], job["target"]["labels"]))
-        for grant in holder.grants
-    )
+    """Whether the role or the grants of a user or token allow editing the job."""
+    if job.get("heartbeat"):
+        return not holder.grants or any(
+            it.role == "operator" and it.covers(job["tags"]) for it in holder.grants
+        )
+    labels = job["target"]["labels"]
+    role = cast("Role", holder.role)
+    return bool(user_right(role, holder.grants, tags=job["tags"], user=job["user"], labels=labels))
 
 
 def describe_token(token: TokenAnswer) -> str:

@@ -223,7 +223,7 @@ def _print_node(node: NodeView) -> None:
             ("requested labels", _requested_labels(node)),
             ("reserved for", fmt.cell(list(node.only_for))),
             ("runs jobs", "-" if node.runs_jobs else "no"),
-            ("daemon user", fmt.cell(node.daemon_user)),
+            ("job user", fmt.cell(node.daemon_user)),
             ("capabilities", fmt.cell(list(node.capabilities))),
             ("ephemeral", _ephemeral(node.ephemeral_seconds)),
             ("credential", _credential(node, now)),

@@ -16,7 +16,7 @@ from croncord.domain.repository_webhook import RepositoryHook
 
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
 ANY_USER: Final = "*"
-"""In `run_as`: every user, including root and the daemon's user."""
+"""In `run_as`: every user, including root."""
 DEFAULT_JOB_USER: Final = "croncord"
 """In `user` and `run_as`: each host's user for jobs that name none, which usually has this name."""
 Role = Literal["viewer", "operator", "admin"]
@@ -39,7 +39,7 @@ class Grant(Value, frozen=True, kw_only=True):
     role: JobRole = "viewer"
     tags: Tags = ()
     run_as: SystemUsers = ()
-    """An operator's jobs run as one of these Unix users; empty: any but root and the daemon's user."""
+    """An operator's jobs run as one of these Unix users; empty: as the nodes' job user."""
     run_on: NodeLabels = ()
     """An operator's jobs run on nodes with all of these labels, and name them in their target."""
 
@@ -47,19 +47,9 @@ class Grant(Value, frozen=True, kw_only=True):
         """Return whether the grant applies to a job with those tags."""
         return not self.tags or not set(self.tags).isdisjoint(tags)
 
-    def lets_run(self, user: str, labels: Mapping[str, str]) -> bool:
-        """Return whether a job may run as that user on all nodes with those labels."""
-        targeted = {f"{key}={value}" for key, value in labels.items()}
-        return self.allows_user(user) and targeted.issuperset(self.run_on)
-
-    def allows_user(self, user: str) -> bool:
-        """Return whether a job may run as that user on a node where it is not the daemon's user."""
-        return self.names_user(user) or (not self.run_as and user not in ("", "root"))
-
-    def names_user(self, user: str) -> bool:
-        """Return whether a job may run as that user even where it is the daemon's user."""
-        is_unrestricted = not (self.tags or self.run_as or self.run_on)
-        return is_unrestricted or user in self.run_as or ANY_USER in self.run_as
+    def allows_target(self, labels: Mapping[str, str]) -> bool:
+        """Return whether a job may run on all nodes with those labels."""
+        return {f"{key}={value}" for key, value in labels.items()}.issuperset(self.run_on)
 
     def words(self) -> str:
         """Return a short description of the grant."""

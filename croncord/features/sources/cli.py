@@ -41,8 +41,13 @@ _FILE_OPTIONS: Final = {
 }
 _GRANT_OPTIONS: Final = (
     ("--tag", "tags", "TAG", "allow only jobs with this tag"),
-    ("--run-as", "run_as", "USER", "let its jobs run only as this OS user; requires --tag"),
-    ("--run-on", "run_on", "LABEL=VALUE", "let its jobs run only on such nodes; requires --tag"),
+    (
+        "--run-as",
+        "run_as",
+        "USER",
+        "let its jobs run as this Unix user instead of the default one, croncord",
+    ),
+    ("--run-on", "run_on", "LABEL=VALUE", "let its jobs run only on such nodes"),
 )
 
 

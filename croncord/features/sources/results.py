@@ -76,7 +76,7 @@ class SyncResults:
             and not planned.records
         ):
             return
-        caller = source_caller(source, by_admin=by_admin)
+        caller = source_caller(self._client.state, source, by_admin=by_admin)
         try:
             await self._services.plans.commit(caller, planned.changes, build=build)
         except (Conflict, Invalid, NotFound):

@@ -67,7 +67,7 @@ async def current_warnings(
     if source.applied is None:
         return []
     stored = source.applied.warnings
-    caller = source_caller(source)
+    caller = source_caller(client.state, source)
     jobs = [it for it in map(client.state.jobs.get, stored.job_ids) if it and sees(caller, it)]
     scripts = ScriptWarnings(checker, caller.quota_name)
     await scripts.prepare(it.spec for it in jobs)
@@ -105,7 +105,7 @@ async def _split(
 def _checks(
     client: StateClient, source: Source, scripts: ScriptWarnings | None = None
 ) -> JobWarnings:
-    caller = source_caller(source)
+    caller = source_caller(client.state, source)
     return JobWarnings(client.state, caller, client.now(), client.node_reports(), scripts=scripts)
 
 

@@ -41,6 +41,7 @@ from croncord.service.auth.throttle import Throttle, known_browser_cookie, sign_
 from croncord.service.auth.token_usage import TokenUsage
 from croncord.service.auth.users import NODES_TOKEN, UserService, sha256
 from croncord.service.state_client import StateClient
+from croncord.state.auth.accounts import is_at_level_7
 from croncord.state.auth.sessions import EndSession, PutLink, UseLink
 from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser
 from croncord.text.timestamps import iso_utc
@@ -80,7 +81,7 @@ class AccessService:
 
     async def authenticate_token(self, token: str, address: str) -> Caller:
         """Return the token's caller. Raises Unauthenticated, or NotReady if possibly stale."""
-        return _token_caller(self._token(token), address)
+        return self._token_caller(self._token(token), address)
 
     def confirm(self, caller: Caller) -> None:
         """Revalidate the caller's credentials, for long requests and streams.
@@ -101,6 +102,29 @@ class AccessService:
                 "your permissions changed while the request was in progress", hint="Try again."
             )
 
+    def _token_caller(self, token: Token, address: str) -> Caller:
+        name = f"token:{token.name}"
+        return Caller(
+            name,
+            token.role,
+            address,
+            grants=token.grants,
+            scopes=token.scopes,
+            token_user=token.user,
+            session=session_of(token),
+            is_at_level_7=is_at_level_7(self._state_client.state),
+        )
+
+    def _user_caller(self, user: User, address: str) -> Caller:
+        return Caller(
+            f"user:{user.name}",
+            user.role,
+            address,
+            grants=user.grants,
+            session=session_of(user),
+            is_at_level_7=is_at_level_7(self._state_client.state),
+        )
+
     def maker(self, name: str, made_at: datetime) -> Caller | None:
         """Return the creator of an object with current permissions; None if removed or expired."""
         state = self._state_client.state
@@ -108,13 +132,13 @@ class AccessService:
         kind, _, own_name = name.partition(":")
         if kind == "user":
             user = state.users.get(own_name)
-            return _user_caller(user, "") if user and user.created_at <= made_at else None
+            return self._user_caller(user, "") if user and user.created_at <= made_at else None
         if name == f"token:{NODES_TOKEN}":
             return Caller(name, "admin", "")
         for token in state.tokens.values():
             is_creator = name == f"token:{token.name}" and token.created_at <= made_at
             if is_creator and not self._policy.is_expired(token, now):
-                return _token_caller(token, "")
+                return self._token_caller(token, "")
         return None
 
     def _token(self, secret: str) -> Token:
@@ -293,9 +317,9 @@ class AccessService:
         if session.password != fingerprint(holder) or self._is_locked_out(holder):
             return None
         if isinstance(holder, User):
-            caller = _user_caller(holder, address)
+            caller = self._user_caller(holder, address)
         elif not self._policy.is_expired(holder, now):
-            caller = _token_caller(holder, address)
+            caller = self._token_caller(holder, address)
         else:
             return None
         return replace(caller, session=session)
@@ -420,9 +444,9 @@ class AccessService:
             expires=int(self._state_client.now().timestamp()) + SESSION_SECONDS,
         )
         if isinstance(holder, User):
-            caller = _user_caller(holder, address)
+            caller = self._user_caller(holder, address)
         else:
-            caller = _token_caller(holder, address)
+            caller = self._token_caller(holder, address)
         return replace(caller, csrf=csrf_token(session, key), session=session), seal(session, key)
 
 
@@ -441,25 +465,6 @@ def _setting_token(sha256: str, now: datetime) -> Token:
     role: Role = "admin"
     return Token(
         id=NODES_TOKEN, name=NODES_TOKEN, role=role, sha256=sha256, created_at=now, created_by=""
-    )
-
-
-def _token_caller(token: Token, address: str) -> Caller:
-    name = f"token:{token.name}"
-    return Caller(
-        name,
-        token.role,
-        address,
-        grants=token.grants,
-        scopes=token.scopes,
-        token_user=token.user,
-        session=session_of(token),
-    )
-
-
-def _user_caller(user: User, address: str) -> Caller:
-    return Caller(
-        f"user:{user.name}", user.role, address, grants=user.grants, session=session_of(user)
     )
 
 

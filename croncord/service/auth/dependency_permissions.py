@@ -16,6 +16,7 @@ from croncord.errors import FieldError, Invalid
 from croncord.service.auth.approval_permissions import is_reserved_for_admins
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_tags
+from croncord.state.auth.accounts import is_at_level_7
 from croncord.state.delegations.qualifying import autonomous_upstream
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
@@ -117,7 +118,8 @@ def grant_holders(state: ClusterState) -> list[Caller]:
     grants = {user.grants for user in state.users.values()}
     grants |= {token.grants for token in state.tokens.values()}
     grants |= {(source.spec.grant,) for source in SOURCES.of(state).values()}
-    return [Caller("", "viewer", "", grants=each) for each in grants if each]
+    at_level_7 = is_at_level_7(state)
+    return [Caller("", "viewer", "", grants=it, is_at_level_7=at_level_7) for it in grants if it]
 
 
 def _references(spec: JobSpec) -> dict[tuple[str, str], None]:

@@ -10,10 +10,20 @@ saves the job. An adoption and the undo of a deletion are no such save.
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import JobAddress
-from croncord.domain.capabilities import CONTAINER_NETWORK, named_resources, offers, setting_for
-from croncord.domain.model import Job, JobRights, JobSpec
+from croncord.domain.auth.user_rights import DEFAULT_USER_NAMES, UserRight
+from croncord.domain.capabilities import (
+    CONTAINER_NETWORK,
+    named_resources,
+    offers,
+    required_capabilities,
+    setting_for,
+)
+from croncord.domain.jobs.eligibility import accepts
+from croncord.domain.model import Job, JobRights, JobSpec, join_names
 from croncord.domain.runs.placement import matches
 from croncord.errors import FieldError, Invalid
+from croncord.protocol.report_index import index_of
+from croncord.protocol.unix_users import UserFault, exposed
 from croncord.service.auth.approval_permissions import may_report
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.lookup import may_use_secret
@@ -46,7 +56,10 @@ def require_definition(
         return replace(old.rights, needs_own_user=needs_own_user)
     had = old.trusted_tags if old is not None else ()
     foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))
-    return JobRights(needs_own_user=not caller.is_granted_user(spec), foreign_tags=tuple(foreign))
+    needs_own_user = caller.user_right(spec) is not UserRight.PRIVILEGED
+    if needs_own_user and not spec.heartbeat:
+        _require_unexposed_node(cluster, caller, spec)
+    return JobRights(needs_own_user=needs_own_user, foreign_tags=tuple(foreign))
 
 
 def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
@@ -55,14 +68,45 @@ def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
     Converting a job to or from a heartbeat job needs a grant for the version with the script.
     """
     caller.require_define(spec)
-    if not (spec.heartbeat or caller.is_granted_user(spec)):
-        _reject_daemon_user(cluster, caller, spec)
-        if spec.container.user:
-            raise UserForbidden(
-                f"{caller.name} is not allowed to set container.user, because the container must "
-                f"run as {spec.user}",
-                hint="Remove container.user. It needs a grant that names root or the daemon's user in `run_as`.",
-            )
+    if spec.heartbeat or caller.user_right(spec) is UserRight.PRIVILEGED:
+        return
+    if caller.is_at_level_7:
+        _reject_daemon_user(cluster.state, caller, spec)
+    if spec.container.user and spec.user not in DEFAULT_USER_NAMES:
+        raise UserForbidden(
+            f"{caller.name} is not allowed to set container.user, because the container must "
+            f"run as {spec.user}",
+            hint="Remove container.user.",
+        )
+
+
+def exposed_nodes(cluster: StateClient, spec: JobSpec) -> dict[str, UserFault]:
+    """Return the nodes of a job on which it would get the cluster's keys."""
+    state = cluster.state
+    found = {}
+    for name, users in index_of(cluster.node_reports()).users.items():
+        node = state.nodes.get(name)
+        if not (users.exposure and node and node.runs_jobs and matches(spec.target, node)):
+            continue
+        if users.is_default(spec.user):
+            found[name] = exposed(users.exposure)
+    return found
+
+
+def _require_unexposed_node(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
+    """Refuse a job whose runs would fail, because placement cannot avoid the exposed nodes."""
+    faults = exposed_nodes(cluster, spec)
+    if not faults:
+        return
+    state = cluster.state
+    required = required_capabilities(spec, state.secrets)
+    nodes = [it for it in state.nodes.values() if matches(spec.target, it)]
+    names = [it.name for it in nodes if accepts(it, spec.tags, required)]
+    refusing = [name for name in names if name in faults]
+    if refusing and (refusing == names or spec.target.is_per_node):
+        cause, remedy = faults[refusing[0]]
+        message = f"{caller.name} is not allowed to put a job on {join_names(refusing)}: {cause}"
+        raise UserForbidden(message, hint=remedy)
 
 
 def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> str:
@@ -91,16 +135,12 @@ def webhook_problem(job: Job | None, address: JobAddress, creator: Caller | None
     return ""
 
 
-def _reject_daemon_user(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:
-    for report in cluster.node_reports():
-        node = cluster.state.nodes.get(report.vitals.name)
-        if report.vitals.daemon_user == spec.user and node and matches(spec.target, node):
-            message = (
-                f"{spec.user} is the daemon's user on node {node.name}, and no grant of "
-                f"{caller.name} names that user"
-            )
+def _reject_daemon_user(state: ClusterState, caller: Caller, spec: JobSpec) -> None:
+    for node in state.nodes.values():
+        if node.service_user == spec.user and matches(spec.target, node):
             raise UserForbidden(
-                message,
+                f"{spec.user} is the daemon's user on node {node.name}, and no grant of "
+                f"{caller.name} names that user",
                 hint="Set another `user`, or ask an admin to add this one to your grant's `run_as`.",
             )
 

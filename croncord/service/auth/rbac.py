@@ -10,7 +10,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from types import MappingProxyType
 
-from croncord.domain.auth.credentials import Grant, Role, Scope
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER, Grant, Role, Scope
+from croncord.domain.auth.user_rights import UserRight, may_run_code, user_right
 from croncord.domain.model import JobSpec
 from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.errors import FieldError, Forbidden, Invalid
@@ -75,6 +76,8 @@ class Caller:
     """The caller is a source, and an admin requested its sync."""
     is_adopting: bool = False
     """The request saves jobs as their hosts define them, which is no review of their edits."""
+    is_at_level_7: bool = field(default=False, compare=False)
+    """The cluster lacks `Rule.JOB_USERS`."""
 
     def overriding(self, reason: str) -> "Caller":
         """Return the caller with a request's override reason, which may be empty. Raises Invalid."""
@@ -190,36 +193,45 @@ class Caller:
         """Return the caller whose edits a dry run checks: the scope `plan` counts as `edit`."""
         return replace(self, scopes=(*self.scopes, "edit")) if "plan" in self.scopes else self
 
-    def may_define(self, spec: JobSpec) -> bool:
-        """Whether the caller may define this job, including its Unix user and target nodes."""
-        return self.may_job("edit", spec.tags) and (
-            not self.grants
-            or spec.heartbeat
-            or any(grant.lets_run(spec.user, spec.target.labels) for grant in self._editing(spec))
+    def user_right(self, spec: JobSpec, *, on_any_node: bool = False) -> UserRight:
+        """Return the caller's right to this job's Unix user on its target nodes."""
+        if not self.may_job("edit", spec.tags):
+            return UserRight.NONE
+        return user_right(
+            self.role,
+            self.grants,
+            tags=spec.tags,
+            user=spec.user,
+            labels=None if on_any_node else spec.target.labels,
+            at_level_7=self.is_at_level_7,
         )
 
+    def may_define(self, spec: JobSpec) -> bool:
+        """Whether the caller may define this job, including its Unix user and target nodes."""
+        return self.may_job("edit", spec.tags) if spec.heartbeat else bool(self.user_right(spec))
+
     def is_granted_user(self, spec: JobSpec) -> bool:
-        """Whether the caller may define that job even if its user is the daemon's user."""
-        if not self.may_job("edit", spec.tags):
-            return False
-        return not self.grants or any(
-            grant.names_user(spec.user) and grant.lets_run(spec.user, spec.target.labels)
-            for grant in self._editing(spec)
-        )
+        """Whether the caller may have code run as this job's user on its target nodes."""
+        return may_run_code(self.user_right(spec), at_level_7=self.is_at_level_7)
 
     def require_define(self, spec: JobSpec) -> None:
         """Raise Forbidden unless `may_define` is true."""
         self.require_job("edit", spec.tags)
-        if not self.may_define(spec):
-            allowed = "; or ".join(grant.words() for grant in self._editing(spec))
-            is_user_allowed = any(grant.allows_user(spec.user) for grant in self._editing(spec))
-            raise (Forbidden if is_user_allowed else UserForbidden)(
-                f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
-                f"{_describe_nodes(spec)}; {self.name} has only these grants: {allowed}",
-                hint="Set the job's `user` and `target.labels` to values that your grants allow, "
-                "or ask an admin for access. Root and the daemon's user require a grant that names "
-                "them in `run_as`; a job without `user` requires `*` there.",
+        if self.may_define(spec):
+            return
+        denied = f"{self.name} is not allowed to run a job as {spec.user or 'the default user'}"
+        if not self.grants:
+            raise UserForbidden(
+                f"{denied}, because only an admin or a grant's `run_as` can choose a user",
+                hint=f"Set `user` to {DEFAULT_JOB_USER}, the default, or ask an admin to save the "
+                f"job or to give you a grant with `--run-as {spec.user}`.",
             )
+        allowed = "; or ".join(grant.words() for grant in self._editing(spec))
+        raise (Forbidden if self.user_right(spec, on_any_node=True) else UserForbidden)(
+            f"{denied} on {_describe_nodes(spec)}; {self.name} has only these grants: {allowed}",
+            hint="Set the job's `user` and `target.labels` to values that your grants allow, or "
+            f"ask an admin for access. In `run_as`, {DEFAULT_JOB_USER} stands for the default user.",
+        )
 
     def _editing(self, spec: JobSpec) -> list[Grant]:
         return [it for it in self.grants if it.role == "operator" and it.covers(spec.tags)]

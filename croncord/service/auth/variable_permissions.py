@@ -6,24 +6,29 @@ could not save the job's script therefore sets only the job's parameters.
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from croncord.domain.auth.user_rights import UserRight
 from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.repository_webhook import EVENT_VARIABLES
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
-from croncord.service.auth.job_permissions import denied_reservation
+from croncord.service.auth.job_permissions import denied_reservation, exposed_nodes
 from croncord.service.auth.rbac import Caller
+from croncord.service.state_client import StateClient
 from croncord.state.auth.accounts import ungranted_variables
 from croncord.state.state import ClusterState
 
 
-def may_set_variables(state: ClusterState, caller: Caller, spec: JobSpec) -> bool:
+def may_set_variables(cluster: StateClient, caller: Caller, spec: JobSpec) -> bool:
     """Whether the caller may give a run variables that are not parameters of the job."""
-    return caller.is_granted_user(spec) and not denied_reservation(state, caller, spec)
+    if not caller.is_granted_user(spec) or denied_reservation(cluster.state, caller, spec):
+        return False
+    # An admin's job runs on exposed nodes too.
+    return caller.user_right(spec) is UserRight.PRIVILEGED or not exposed_nodes(cluster, spec)
 
 
 def require_variables(
-    state: ClusterState,
+    cluster: StateClient,
     caller: Caller,
     job: Job,
     environment: Mapping[str, str],
@@ -38,7 +43,7 @@ def require_variables(
     given = [item for each in parameters if each for item in each.items()]
     # Unknown parameters are left to validation, which lists the known ones.
     values = [*environment.items(), *(item for item in given if item[0] in declared)]
-    if not values or may_set_variables(state, caller, spec):
+    if not values or may_set_variables(cluster, caller, spec):
         return
     allowed = {it.name for it in spec.parameters if not accepts_code(it)}
     presets = {name: [value] for name, value in spec.environment.items()}
@@ -62,7 +67,7 @@ def require_variables(
 
 
 def require_repeatable(
-    state: ClusterState,
+    cluster: StateClient,
     caller: Caller,
     job: Job,
     run: Run,
@@ -72,7 +77,7 @@ def require_repeatable(
     """Apply `require_variables` to a repetition, which may keep its run's repository event."""
     event = {name: run.environment.get(name) for name in EVENT_VARIABLES}
     chosen = {name: value for name, value in environment.items() if event.get(name) != value}
-    require_variables(state, caller, job, chosen, *parameters)
+    require_variables(cluster, caller, job, chosen, *parameters)
 
 
 def require_same_user(state: ClusterState, job: Job, run: Run) -> None:
@@ -93,7 +98,7 @@ def require_same_user(state: ClusterState, job: Job, run: Run) -> None:
 
 
 def require_inheritable(
-    state: ClusterState, caller: Caller, job: Job, values: Iterable[tuple[str, object]]
+    cluster: StateClient, caller: Caller, job: Job, values: Iterable[tuple[str, object]]
 ) -> None:
     """Raise Forbidden for values of a run that would be code in a later step of its workflow.
 
@@ -103,8 +108,8 @@ def require_inheritable(
     code = [(name, value) for name, value in values if can_run_code(name)]
     if not code:
         return
-    for step in _later_steps(state, job):
-        if _has_same_editors(step.spec, job.spec) or may_set_variables(state, caller, step.spec):
+    for step in _later_steps(cluster.state, job):
+        if _has_same_editors(step.spec, job.spec) or may_set_variables(cluster, caller, step.spec):
             continue
         defaults = {it.name: it.default_value for it in filter(accepts_code, step.spec.parameters)}
         if denied := {name for name, it in code if name in defaults and it != defaults[name]}:
@@ -118,10 +123,10 @@ def require_inheritable(
             )
 
 
-def require_scheduled_values(state: ClusterState, caller: Caller, spec: JobSpec, old: Job) -> None:
+def require_scheduled_values(cluster: StateClient, caller: Caller, spec: JobSpec, old: Job) -> None:
     """Apply `require_inheritable` to the new values that a job's schedules pass on."""
     added = _scheduled_values(spec) - _scheduled_values(old.spec)
-    require_inheritable(state, caller, old, added)
+    require_inheritable(cluster, caller, old, added)
 
 
 def _scheduled_values(spec: JobSpec) -> set[tuple[str, str]]:

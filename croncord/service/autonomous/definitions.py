@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from croncord.domain.delegation import cluster_fields
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
-from croncord.operations import Json
 from croncord.operations.jobs import UnconfirmedJob, unconfirmed_text
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
@@ -23,13 +22,6 @@ from croncord.state.delegations.qualifying import dependents
 from croncord.state.state import ClusterState
 
 _WARN_FOR: Final = timedelta(days=1)
-
-
-def with_omitted(state: ClusterState, spec: JobSpec, fields: Json, old: Job | None) -> JobSpec:
-    """Complete a whole definition, which was read from `fields`."""
-    if old is None or "autonomous" in fields or old.id not in ADOPTIONS.of(state):
-        return spec
-    return replace(spec, autonomous=old.spec.autonomous)
 
 
 def as_saved(state: ClusterState, job_id: str, spec: JobSpec, *, has_dependents: bool) -> JobSpec:

@@ -31,7 +31,7 @@ from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import deletion_blockers, redact_job
 from croncord.service.auth.variable_permissions import may_set_variables
 from croncord.service.auth.visibility import sees
-from croncord.service.autonomous.definitions import turned_off_warnings, with_omitted
+from croncord.service.autonomous.definitions import turned_off_warnings
 from croncord.service.autonomous.nodes import unconfirmed_jobs
 from croncord.service.concurrency_limit import Slots
 from croncord.service.implements import implements
@@ -40,6 +40,7 @@ from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.past_times import require_future_times
+from croncord.service.jobs.saving import with_omitted
 from croncord.service.jobs.script_check import script_facts, variable_warnings
 from croncord.service.jobs.warnings import JobWarnings, schedule_summary
 from croncord.service.lookup import find_job, new_value_errors, normalize_names, seen_jobs
@@ -151,7 +152,7 @@ class JobCheck:
         """Whether the caller may override the job's variables. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
-        return job is not None and may_set_variables(state, caller, job.spec)
+        return job is not None and may_set_variables(self._state_client, caller, job.spec)
 
     @implements(ops.CHECK_JOBS)
     async def changes(self, caller: Caller, check: ops.ChangesCheck) -> ChangesReport:

@@ -101,7 +101,7 @@ class ManualRuns:
         if idempotency_key and f"{job.id}/{idempotency_key}" in state.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files)
 
-        require_variables(state, caller, job, chosen, parameters, files)
+        require_variables(self._state_client, caller, job, chosen, parameters, files)
         _check_fields(state, job, request, idempotency_key)
         day = self._requested_date(job, request)
         run_at = self._requested_time(caller, job, at)
@@ -117,7 +117,7 @@ class ManualRuns:
             files=files,
         )
         if fire_dependents:
-            require_inheritable(state, caller, job, named_inputs(values, files))
+            require_inheritable(self._state_client, caller, job, named_inputs(values, files))
 
         key = _key_of_run_id(idempotency_key, files)
         # Files are stored before the command exists, so a run with files gets its ID now.
@@ -206,7 +206,7 @@ class ManualRuns:
         if earlier.job_id == job.id:
             return files, earlier.secrets
         # The files were accepted for the other job only, and its secrets must stay with it.
-        require_variables(state, caller, job, {}, files)
+        require_variables(self._state_client, caller, job, {}, files)
         return files, ()
 
 

@@ -71,10 +71,8 @@ def user_failures(admission: Admission, needs: Requirements) -> list[UserFault]:
     """Return `user_faults` if they make runs fail, because placement cannot avoid those nodes."""
     if not (needs.spec.user or needs.needs_own_user):
         return []
-    target = needs.spec.target
     nodes = admission.eligible(needs)
-    is_per_node = target.every_node or target.on_boot or target.on_join
-    if is_per_node or all(admission.user_fault(it, needs) for it in nodes):
+    if needs.spec.target.is_per_node or all(admission.user_fault(it, needs) for it in nodes):
         return user_faults(admission, needs)
     return []
 

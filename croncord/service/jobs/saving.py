@@ -11,6 +11,7 @@ from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.errors import Invalid
+from croncord.operations import Json
 from croncord.service.auth.approval_permissions import require_change, require_deletion
 from croncord.service.auth.dependency_permissions import (
     DependencyRights,
@@ -26,7 +27,7 @@ from croncord.service.jobs.past_times import require_still_future
 from croncord.service.lookup import new_value_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
-from croncord.state.adoptions.table import is_left_to_host
+from croncord.state.adoptions.table import ADOPTIONS, is_left_to_host
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.command import Command
 from croncord.state.delegations.qualifying import dependents
@@ -105,6 +106,20 @@ async def save_job(
     return job
 
 
+def with_omitted(state: ClusterState, spec: JobSpec, fields: Json, old: Job | None) -> JobSpec:
+    """Complete a whole definition, which was read from `fields`, with what nobody asked for.
+
+    Adoption sets `autonomous`, and the upgrade to level 8 sets `user`.
+    """
+    if old is None:
+        return spec
+    if "autonomous" not in fields and old.id in ADOPTIONS.of(state):
+        spec = replace(spec, autonomous=old.spec.autonomous)
+    if old.rights.kept_root and not (spec.user or spec.heartbeat):
+        spec = replace(spec, user=old.spec.user)
+    return spec
+
+
 def timetable_after_save(
     state: ClusterState, job_id: str, spec: JobSpec, at: datetime, *, restores: bool
 ) -> Timetable:
@@ -177,7 +192,7 @@ def _allowed(
     dependencies.require(spec, authorized)
     dependencies.require_name(spec, old)
     if old is not None:
-        require_scheduled_values(cluster.state, caller, spec, old)
+        require_scheduled_values(cluster, caller, spec, old)
     if errors := list(new_value_errors(spec, old)):
         raise Invalid(errors)
     if spec.autonomous:

@@ -21,7 +21,7 @@ from croncord.schedule.english import reject_english
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import visible_job_ids
-from croncord.service.autonomous.definitions import require_qualified, with_omitted
+from croncord.service.autonomous.definitions import require_qualified
 from croncord.service.autonomous.nodes import down_owners, unconfirmed_jobs
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
@@ -34,7 +34,7 @@ from croncord.service.jobs.manual_runs import ManualRuns
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.past_times import require_future_times
-from croncord.service.jobs.saving import delete_job, save_job
+from croncord.service.jobs.saving import delete_job, save_job, with_omitted
 from croncord.service.jobs.search.names import names_with_prefix
 from croncord.service.jobs.views import job_view, spec_json, with_script
 from croncord.service.lookup import (

@@ -19,9 +19,10 @@ from croncord.operations.job_plans import DesiredJobs, Location, PlanError
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, with_hidden_upstream
 from croncord.service.auth.visibility import sees
-from croncord.service.autonomous.definitions import as_saved, with_omitted
+from croncord.service.autonomous.definitions import as_saved
 from croncord.service.jobs import pauses
 from croncord.service.jobs.past_times import require_future_times
+from croncord.service.jobs.saving import with_omitted
 from croncord.service.lookup import normalize_names, seen_jobs
 from croncord.service.patterns import PatternChecker
 from croncord.state.delegations.qualifying import dependents

@@ -34,6 +34,7 @@ from croncord.service.plans.source_identity import (
     belongs_to_same_team,
 )
 from croncord.state.adoptions.table import ADOPTIONS
+from croncord.state.auth.accounts import is_at_level_7
 from croncord.state.sources.managed_jobs import MANAGED_JOBS, RecordChange
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
@@ -63,8 +64,15 @@ class SourcePlan(NamedTuple):
     """All steps, including unchanged and rejected jobs."""
 
 
-def source_caller(source: Source, *, by_admin: bool = False) -> Caller:
-    return Caller(source.actor, "viewer", "", grants=(source.spec.grant,), is_admin_sync=by_admin)
+def source_caller(state: ClusterState, source: Source, *, by_admin: bool = False) -> Caller:
+    return Caller(
+        source.actor,
+        "viewer",
+        "",
+        grants=(source.spec.grant,),
+        is_admin_sync=by_admin,
+        is_at_level_7=is_at_level_7(state),
+    )
 
 
 def find_plannable(state: ClusterState, caller: Caller, name: str) -> Source:
@@ -88,7 +96,7 @@ class SourceRules:
     def __init__(
         self, state: ClusterState, source: Source, commit: str, options: SyncOptions
     ) -> None:
-        self.caller = source_caller(source, by_admin=options.by_admin)
+        self.caller = source_caller(state, source, by_admin=options.by_admin)
         self.records: list[RecordChange] = []
         self.held = ""
         self._state = state

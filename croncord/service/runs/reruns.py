@@ -113,7 +113,7 @@ class RerunService:
         if environment is None:
             require_same_user(state, job, run)
             environment = run.environment
-        require_repeatable(state, caller, job, run, environment, parameters, files)
+        require_repeatable(self._state_client, caller, job, run, environment, parameters, files)
         if errors := list(environment_errors(environment)):
             raise Invalid(errors)
         new_id = _retry_id(run)
@@ -149,7 +149,7 @@ class RerunService:
         run, job = await self._repeatable(caller, run_id)
         if on_all_nodes:
             run = _for_whole_job(run)
-        require_repeatable(self._state_client.state, caller, job, run, run.environment)
+        require_repeatable(self._state_client, caller, job, run, run.environment)
         state = self._state_client.state
         now = self._state_client.now()
         require_same_user(state, job, run)
@@ -173,7 +173,7 @@ class RerunService:
                 run, group = self._history(run).to_rerun(run) if run.group else (run, None)
                 return await self._repeat(caller, run, values, given, rerun_id=new_id, group=group)
             files = given.names if given else {}
-            require_inheritable(state, caller, job, named_inputs(values, files))
+            require_inheritable(self._state_client, caller, job, named_inputs(values, files))
             value = await self._state_client.propose(
                 lambda at: TriggerRun(
                     at=at,
@@ -277,7 +277,9 @@ class RerunService:
         inherited = _inherited(state, run, values, generation)
         inherited = _with_files(inherited, given, has_uploads=has_uploads)
         if job is not None:
-            require_inheritable(state, caller, job, _new_inputs(run.inherited, inherited))
+            require_inheritable(
+                self._state_client, caller, job, _new_inputs(run.inherited, inherited)
+            )
         is_known = repetition_key(run.job_id, rerun_id or run.id) in state.keys
         if not is_known and run.id in outdated_runs(rows):
             raise _superseded(rows)

@@ -5,6 +5,8 @@ from datetime import datetime
 
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
 from croncord.domain.auth.credentials import Token, User
+from croncord.domain.auth.user_rights import may_run_code, user_right
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
@@ -87,20 +89,31 @@ def lost_permission(
     return ""
 
 
-def may_set_any_variable(account: User | Token | None, spec: JobSpec) -> bool:
-    """Whether the grants of an operator of a job, if it has any, name the job's user and nodes."""
-    if account is None or not account.grants:
+def is_at_level_7(state: ClusterState) -> bool:
+    """Return the argument of that name for `user_right`."""
+    return not state.has(Rule.JOB_USERS)
+
+
+def may_set_any_variable(state: ClusterState, account: User | Token | None, spec: JobSpec) -> bool:
+    """Whether an operator of a job may have code run as the job's user on its nodes."""
+    if account is None:
         return True
-    grants = (it for it in account.grants if it.role == "operator" and it.covers(spec.tags))
-    return any(
-        it.names_user(spec.user) and it.lets_run(spec.user, spec.target.labels) for it in grants
+    at_level_7 = is_at_level_7(state)
+    right = user_right(
+        account.role,
+        account.grants,
+        tags=spec.tags,
+        user=spec.user,
+        labels=spec.target.labels,
+        at_level_7=at_level_7,
     )
+    return may_run_code(right, at_level_7=at_level_7)
 
 
 def ungranted_variables(state: ClusterState, run: Run, spec: JobSpec) -> list[str]:
     """Return the run's own variables, unless its requester may define code for this user and target."""
     account = find_account(state, run.by)
-    if run.by == ADMIN_TOKEN_ACTOR or (account and may_set_any_variable(account, spec)):
+    if run.by == ADMIN_TOKEN_ACTOR or (account and may_set_any_variable(state, account, spec)):
         return []
     names = run.environment.keys() - {it.name for it in spec.parameters}
     return sorted(it for it in names if not it.startswith("WEBHOOK_"))

@@ -113,7 +113,7 @@ def _editors_variables(
 ) -> list[str]:
     """Return the run's variables that need an editor, unless its requester still is one."""
     lacks_request = run.inherited.request is None
-    if lacks_request or may_set_any_variable(find_account(state, run.by), current):
+    if lacks_request or may_set_any_variable(state, find_account(state, run.by), current):
         return []
     names = run.environment.keys() - {it.name for it in requested.parameters}
     # Every caller may keep the event variables, such as `WEBHOOK_BRANCH`, to rerun a push.

@@ -17,6 +17,7 @@ from croncord.features.imports.crontab.origin import CODE_FIELDS, own_code
 from croncord.service import Caller, Services
 from croncord.service.auth.dependency_permissions import grant_holders
 from croncord.service.plans.source_rules import source_caller
+from croncord.state.auth.accounts import is_at_level_7
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
@@ -98,7 +99,7 @@ class Authors:
         return Review(updated, None)
 
     def _question(self, job: Job, user: str, parts: list[Part]) -> Difference:
-        shown = user or "the daemon's user"
+        shown = user or "the job user"
         runs = "already runs" if user == job.spec.user else "would run"
         lines = [
             f"the job {job.name} {runs} as {shown} with these parts, which are not from its host"
@@ -133,7 +134,11 @@ class Authors:
         return author is not None and author.is_granted_user(job.spec)
 
     def _has_limited_editor(self, spec: JobSpec) -> bool:
-        editors = (it for it in grant_holders(self._state) if it.may_job("edit", spec.tags))
+        state = self._state
+        editors = [it for it in grant_holders(state) if it.may_job("edit", spec.tags)]
+        roles = {it.role for it in state.users.values()} | {it.role for it in state.tokens.values()}
+        if "operator" in roles:
+            editors.append(Caller("", "operator", "", is_at_level_7=is_at_level_7(state)))
         return not all(it.is_granted_user(spec) for it in editors)
 
     def _save(self, job: Job, part: Part) -> Save:
@@ -150,7 +155,7 @@ class Authors:
         if not name.startswith(SOURCE_ACTOR):
             return self._services.access.maker(name, version.updated_at)
         source = SOURCES.of(self._state).get(name.removeprefix(SOURCE_ACTOR))
-        return source_caller(source) if source else None
+        return source_caller(self._state, source) if source else None
 
 
 def _needed_user(spec: JobSpec, user: str) -> bool:

@@ -6,6 +6,7 @@ import msgspec
 from markupsafe import Markup
 
 from croncord.domain.jobs import field_table
+from croncord.domain.jobs.container_rules import reaches_host
 from croncord.domain.jobs.imported_lines import own_script
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.placement import matches
@@ -81,8 +82,8 @@ def _default_user(services: Services, spec: JobSpec) -> str:
         node = client.state.nodes.get(report.vitals.name)
         if node and report.vitals.daemon_user and matches(spec.target, node):
             users.add(report.vitals.daemon_user)
-    if spec.container.image and users == {"root"}:
+    if spec.container.image and not reaches_host(spec.container):
         return "the image's user"
     if not users:
-        return "the daemon's user"
-    return f"{' or '.join(sorted(users))} (the daemon's user)"
+        return "the default user"
+    return f"{' or '.join(sorted(users))} (the default user)"

@@ -261,7 +261,11 @@ async def test_a_rejected_token_form_keeps_its_choices(page_client):
 
 @pytest.mark.parametrize(
     ("role", "allowed"),
-    [("viewer", ["tokens"]), ("operator", ["secrets", "tokens"]), ("admin", ["secrets", "users", "tokens"])],
+    [
+        ("viewer", ["tokens"]),
+        ("operator", ["secrets", "tokens"]),
+        ("admin", ["secrets", "users", "tokens"]),
+    ],
 )
 async def test_navigation_and_anchors_offer_the_pages_of_the_role(backend, role, allowed):
     async with open_pages(backend) as page_client:
