@@ -22,6 +22,7 @@ from croncord.net.addresses import (
     is_own,
     split_address,
 )
+from croncord.protocol.join import pin_of
 
 _LISTS = (
     "peer",
@@ -64,8 +65,35 @@ def load_settings(
         settings = msgspec.convert(merged, Settings, strict=False, dec_hook=_path)
     except msgspec.ValidationError as error:
         raise ConfigError(f"settings: {_setting_error(merged) or error}") from None
+    if "tls_auto" not in given and _implies_tls(settings, known):
+        settings = msgspec.structs.replace(settings, tls_auto=True)
     check(settings)
     return settings
+
+
+def _implies_tls(settings: Settings, known: StoredIdentity) -> bool:
+    """Whether `tls_auto` is on by default.
+
+    An address other than loopback implies it, unless that would cut the node off from its cluster or
+    its clients. Such a node reports the problem `plain_http`.
+    """
+    if not settings.needs_tls_choice or settings.tls_key:
+        return False
+    if known.scheme:
+        return known.scheme == "https"
+    if known.urls:  # it has joined, and has received no CA
+        return False
+    if settings.join:
+        return settings.role != "worker" and _joins_with_automatic_tls(settings)
+    others = [peer.http for peer in settings.peers if peer.name != settings.name]
+    return all(url.startswith("https:") for url in others)
+
+
+def _joins_with_automatic_tls(settings: Settings) -> bool:
+    """Prefer the token to the URL, which may be that of a TLS proxy in front of a plain member."""
+    if token := settings.read_join_token():
+        return bool(pin_of(token))
+    return settings.join[0].startswith("https:")
 
 
 def configured_data_dir(

@@ -1,6 +1,7 @@
 """The node identity in the data directory, which survives host name and address changes."""
 
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -22,6 +23,8 @@ class StoredIdentity(msgspec.Struct, frozen=True):
     identity: NodeIdentity = NodeIdentity()
     urls: tuple[str, ...] = ()
     """URLs of the other members."""
+    scheme: Literal["", "http", "https"] = ""
+    """How other hosts have reached this node or its cluster; empty if none has."""
 
 
 def no_stored_identity(data_dir: Path) -> StoredIdentity:  # noqa: ARG001  # as one that looks

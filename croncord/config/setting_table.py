@@ -45,6 +45,11 @@ class Setting(NamedTuple):
         return _FIELDS[self.name].type
 
     @property
+    def is_negatable(self) -> bool:
+        """Whether its option also has a `--no-` form."""
+        return self.kind is bool and self.name not in ("log_audit_entries", "no_tls")
+
+    @property
     def is_list(self) -> bool:
         return get_origin(self.kind) is tuple
 
@@ -194,10 +199,12 @@ SETTING_GROUPS: Final = MappingProxyType({
             f"file with a token of at least {TOKEN_CHARACTERS_MIN} characters, which becomes an admin API token on "
             "the very first start",
         ),
+        Setting("no_tls", "", "serve plain HTTP on an address other than loopback, for example behind a TLS proxy"),
         Setting(
             "tls_auto", "",
             "enable HTTPS with a certificate that the member issues and renews itself; the first node creates the CA, "
             "and members receive it when they join; cannot be combined with --tls-cert",
+            "on if --http is not a loopback address, except in a cluster that already runs without TLS",
         ),
         Setting("tls_host", "HOST", "like --allowed-host, but requires --tls-auto"),
         Setting("tls_cert", "FILE", "this node's TLS certificate; enables HTTPS; set it together with --tls-key and --tls-ca"),

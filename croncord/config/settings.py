@@ -23,6 +23,7 @@ from croncord.net.addresses import (
     HTTP_PORT,
     RAFT_PORT,
     Network,
+    is_loopback,
     is_own,
     is_wildcard,
     network_of,
@@ -74,6 +75,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     tls_key: Path | None = None
     tls_ca: Path | None = None
     tls_ca_key: Path | None = None
+    no_tls: bool = False
     tls_auto: bool = False
     tls_host: tuple[str, ...] = ()
     tls_mode: Literal["require", "allow"] = "require"
@@ -237,6 +239,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         return self.tls_auto or self.tls_cert is not None
 
     @property
+    def needs_tls_choice(self) -> bool:
+        """Whether other hosts can reach this member without TLS, although `no_tls` is not set."""
+        is_local = is_loopback(split_address(self.http, "http")[0])
+        return not (is_local or self.has_certificate or self.no_tls)
+
+    @property
     def _is_https_only(self) -> bool:
         return self.has_certificate and self.tls_mode == "require"
 
@@ -256,7 +264,7 @@ def parse_peer(text: str) -> Peer:
     if not comma or not http.startswith(WEB_SCHEMES):
         raise ConfigError(
             f"peer: {text!r} is not in NAME=RAFT_ADDR,HTTP_URL format",
-            hint="Example: n1=10.0.0.1:8471,http://10.0.0.1:8470",
+            hint="Example: n1=10.0.0.1:8471,https://10.0.0.1:8470",
         )
     split_address(raft, "peer")
     return Peer(name, raft, http.rstrip("/"))

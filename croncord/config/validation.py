@@ -143,7 +143,7 @@ def _check_group(settings: Settings) -> None:
     if invalid:
         raise ConfigError(
             f"join: {invalid[0]!r} is not an HTTP or HTTPS URL",
-            hint="Example: http://10.0.0.1:8470",
+            hint="Example: https://10.0.0.1:8470",
         )
 
 
@@ -198,6 +198,11 @@ def _check_allowed_hosts(hosts: Sequence[str]) -> None:
 def _check_tls(settings: Settings) -> None:
     given = [key for key in _TLS_FILES if getattr(settings, key) is not None]
     has_cluster_ca = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
+    if settings.no_tls and settings.has_certificate:
+        raise ConfigError(
+            f"no_tls and {'tls_auto' if settings.tls_auto else 'tls_cert'} cannot be used together",
+            hint="Remove one of them. To change TLS in a running cluster, see /docs/secure/tls in the manual.",
+        )
     _check_automatic_tls(settings, given)
     if given:
         _check_tls_files(settings, given, has_cluster_ca=has_cluster_ca)

@@ -20,10 +20,11 @@ from urllib.parse import urlsplit
 
 from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.stored_ca import CA_FILE, has_ca, store_ca
+from croncord.daemon.stored_ca import has_ca, store_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.errors import ConfigError, StoreError
 from croncord.net.addresses import is_wildcard, split_address
+from croncord.node.host.listeners import own_addresses
 from croncord.node.vault import SecretVault
 from croncord.storage.private_file import write_private
 from croncord.text.host_names import spelling
@@ -32,6 +33,7 @@ from croncord.tls import EXPIRED_HINT
 from croncord.tls.authority import (
     Authority,
     ends_at,
+    fingerprint,
     host_error,
     is_same_authority,
     issue,
@@ -59,15 +61,16 @@ def configured_ca(settings: Settings, at: datetime) -> Authority | None:
 def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Authority | None:
     """Return the CA in the data directory, or None if this node may create one. Raises ConfigError."""
     directory = node_dir.tls_dir
+    stored = node_dir.encrypted_ca_file
     try:
         if (directory / "ca.key").exists():
             return read_authority(*((directory / name).read_bytes() for name in _IMPORTED))
         if has_ca(node_dir):
-            pem = vault.open(CA_SECRET_NAME, (directory / CA_FILE).read_bytes()).encode()
+            pem = vault.open(CA_SECRET_NAME, stored.read_bytes()).encode()
             return read_authority(pem, pem)
     except StoreError:
         raise ConfigError(
-            f"tls_auto: cannot decrypt the CA in {directory / CA_FILE} with this node's cluster secret",
+            f"tls_auto: cannot decrypt the CA in {stored} with this node's cluster secret",
             hint="If you changed the cluster secret, start the node once with the previous secret in "
             "--accept-secret-file. If the file is damaged, copy it from another member.",
         ) from None
@@ -83,10 +86,10 @@ def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Author
         ) from None
     if len(settings.peers) > 1 or node_dir.record().members:
         raise ConfigError(
-            f"tls_auto is set, but {directory} has no CA, and all members must use the same one",
+            f"automatic TLS is on, but {directory} has no CA, and all members must use the same one",
             hint="Set tls_ca and tls_ca_key on each member to the certificate and the key of one CA, such "
-            f"as ca.pem and ca.key from `croncord cluster init-tls`. Or, if another member has {CA_FILE} "
-            "in that directory, copy it.",
+            f"as ca.pem and ca.key from `croncord cluster init-tls`. Or, if another member has {stored.name} "
+            "in that directory, copy it. For a cluster without TLS, set no_tls.",
         )
     return None
 
@@ -107,6 +110,8 @@ def certificate_hosts(settings: Settings) -> list[str]:
         own_name,
         own_name.partition(".")[0],
     ]
+    if is_wildcard(configured[0]):  # it advertises no address, so clients may use any
+        optional += own_addresses()
     hosts = [*configured, *(host for host in optional if not host_error(spelling(host)))]
     return [host for host in hosts if not is_wildcard(host)]
 
@@ -122,7 +127,7 @@ class AutoTls:
         self._node_dir = node_dir
         self._vault = vault
         self._hosts = certificate_hosts(settings)
-        own = node_dir.tls_dir / "node.pem"
+        own = node_dir.certificate_file
         self.files = TlsFiles(cert=own, key=own, ca=settings.tls_ca or node_dir.authority_file)
         if configured := configured_ca(settings, at):
             self._adopt(configured)
@@ -159,7 +164,11 @@ class AutoTls:
             return False
         certificate, key = issue(self._ca, name, self._hosts, at, days=VALID_DAYS)
         write_private(self.files.cert, key + certificate)
-        log.info("issued a TLS certificate for %s", ", ".join(dict.fromkeys(self._hosts)))
+        log.info(
+            "issued a TLS certificate for %s; its SHA-256 fingerprint is %s",
+            ", ".join(dict.fromkeys(self._hosts)),
+            fingerprint(stored_certificates(self.files.cert)[0]),
+        )
         return True
 
     def _adopt(self, ca: Authority) -> None:

@@ -18,7 +18,7 @@ from croncord.daemon.stored_ca import store_ca
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import NodeRole
 from croncord.domain.notifications.model import NotifySettings
-from croncord.errors import ConfigError, CronCordError, Unreachable
+from croncord.errors import ConfigError, CronCordError, StartBlocked, Unreachable
 from croncord.net.addresses import is_loopback, split_address
 from croncord.node.host.instance import instance_id
 from croncord.node.peers.client import HttpPeers, RefusedCall
@@ -82,6 +82,8 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
         secret = answer.secret
         others = answer.members
         record = node_dir.record()
+    elif len(founders) > 1:
+        await _check_founds_no_plain_cluster(settings, node_dir)
     elif settings.join and has_own_cluster:
         await _check_token_is_usable(settings, node_dir)
         await _check_same_cluster(settings, record, clock, secret)
@@ -114,6 +116,24 @@ def _founders(settings: Settings, record: ClusterRecord) -> dict[str, str]:
     if record.joins_anew or record.awaits_first_start:
         return {}
     return {peer.name: peer.raft for peer in settings.peers}
+
+
+async def _check_founds_no_plain_cluster(settings: Settings, node_dir: DataDir) -> None:
+    """Let an empty node join its peers without TLS, but not create such a cluster.
+
+    Raises StartBlocked, because the peers may only be restarting.
+    """
+    if node_dir.has_journal or not settings.needs_tls_choice:
+        return
+    for peer in settings.peers:
+        with suppress(Unreachable):
+            if peer.name != settings.name and await cluster_id_at([peer.http]):
+                return
+    raise StartBlocked(
+        f"no peer reports an existing cluster, and a new one would serve plain HTTP on {settings.http}",
+        hint="For TLS, list the peers with https:// URLs, and set tls_ca and tls_ca_key on each; see "
+        "/docs/secure/tls#automatic-tls in the manual. For plain HTTP, set no_tls.",
+    )
 
 
 def _member_role(settings: Settings, record: ClusterRecord) -> NodeRole:

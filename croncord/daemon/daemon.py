@@ -525,6 +525,7 @@ class Daemon(BackgroundTasks):
             workers=self._workers,
             authority=self._tls.authority,
             ca_with_key=self._tls.ca_with_key,
+            no_tls=settings.no_tls,
             abandoned=lambda: self._node_dir.record().lost,
             freeze=Freezer().freeze,
             provider=self._provider,
@@ -552,6 +553,8 @@ class Daemon(BackgroundTasks):
         self._on_stop(stop)
         write_address_file(settings.data_dir, settings.local_url)
         self._say(f"CronCord is running at {settings.http_url}")
+        if self._tls.fingerprint:
+            self._say(f"Certificate fingerprint (SHA-256): {self._tls.fingerprint}")
 
     def _peer_routes(self) -> PeerRoutes:
         """Return the routes that other members and workers call."""
@@ -660,8 +663,10 @@ class Daemon(BackgroundTasks):
 
     def _measure(self, running_runs: int, applied_index: int) -> Vitals:
         problems = self._backups.problems() if self._settings.backups else {}
+        problems |= self._tls.problems(self._replica.state)
         return replace(
             self._execution.probe.measure(running_runs, applied_index),
+            certificate_fingerprint=self._tls.fingerprint,
             expiries=self._renewal.expiries(),
             problems=problems | self._secret_check.problems(is_caught_up=self._has_caught_up),
             keeps_backups=self._settings.backups,

@@ -3,6 +3,7 @@
 - cluster.secret: the cluster secret, generated here or received on joining (mode 0600)
 - worker.key: a worker's key, which it has instead of the cluster secret (mode 0600)
 - cluster-ca.pem: the CA certificate, received on joining
+- ca.pem, address: the CA certificate if TLS is required, and the node's URL, for the local CLI
 - tls/: the CA and the certificate of a member with `tls_auto`
 - node.json: this node's name and addresses
 - cluster.json: the last known other nodes, so that a restart needs no --join
@@ -19,6 +20,7 @@ import shutil
 from collections.abc import Iterable
 from datetime import datetime
 from pathlib import Path
+from typing import Literal
 
 import msgspec
 
@@ -41,6 +43,7 @@ from croncord.config.settings import SECRET_CHARACTERS_MIN, Settings, read_secre
 from croncord.domain.model import Instant
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
+from croncord.net.addresses import is_loopback, split_address
 from croncord.node.shim.order import read_order
 from croncord.protocol.join import OwnKey
 from croncord.storage.lock_table import has_data
@@ -113,6 +116,8 @@ class DataDir:
         self._key_file = data_dir / "worker.key"
         self.authority_file = data_dir / "cluster-ca.pem"
         self.tls_dir = data_dir / "tls"
+        self.encrypted_ca_file = self.tls_dir / "ca.encrypted"
+        self.certificate_file = self.tls_dir / "node.pem"
         self.journal_dir = data_dir / "raft" / "journal"
         self.registered_file = data_dir / "introduced"
         self._identity_file = data_dir / "node.json"
@@ -263,7 +268,20 @@ class DataDir:
         except msgspec.MsgspecError as error:
             raise _damaged_file(self._identity_file, error) from None
         record = self._from_raft_data()[1] if self._has_lost_record else self.record()
-        return StoredIdentity(identity, record.urls)
+        return StoredIdentity(identity, record.urls, self._scheme(identity))
+
+    def _scheme(self, identity: NodeIdentity) -> Literal["", "http", "https"]:
+        """Return the value of `StoredIdentity.scheme`."""
+        if (self._data_dir / "ca.pem").exists():  # each start writes or deletes it
+            return "https"
+        address = self._data_dir / "address"
+        was_plain = address.exists() and address.read_bytes().startswith(b"http:")
+        # A join or a restore provides a CA. A cluster that has disabled TLS still has its old one.
+        if not was_plain and (self.authority_file.exists() or self.encrypted_ca_file.exists()):
+            return "https"
+        if not identity.http:  # an old or damaged directory
+            return "http" if was_plain else ""
+        return "" if is_loopback(split_address(identity.http, "http")[0]) else "http"
 
     @property
     def _has_lost_record(self) -> bool:

@@ -43,14 +43,15 @@ _EXAMPLES = """examples:
   croncord serve
       run a single-node cluster that listens on localhost only
   croncord serve --http 10.0.0.1:8470 --raft 10.0.0.1:8471 --secret-file secret
-      run a single-node cluster that other nodes can join
-  CRONCORD_JOIN_TOKEN=join_… croncord serve --join http://10.0.0.1:8470
+      run a single-node cluster that other nodes can join, with automatic TLS
+  CRONCORD_JOIN_TOKEN=join_… croncord serve --join https://10.0.0.1:8470
       join an existing cluster; `croncord cluster join-token` on a member prints this command
   croncord serve --name n1 --http 10.0.0.1:8470 --raft 10.0.0.1:8471 --secret-file secret \\
-      --peer n1=10.0.0.1:8471,http://10.0.0.1:8470 \\
-      --peer n2=10.0.0.2:8471,http://10.0.0.2:8470 \\
-      --peer n3=10.0.0.3:8471,http://10.0.0.3:8470
-      run one of three nodes; start the others with the same --peer list and their own --name
+      --tls-ca ca.pem --tls-ca-key ca.key \\
+      --peer n1=10.0.0.1:8471,https://10.0.0.1:8470 \\
+      --peer n2=10.0.0.2:8471,https://10.0.0.2:8470 \\
+      --peer n3=10.0.0.3:8471,https://10.0.0.3:8470
+      run one of three nodes; start the others with the same CA and --peer list, and their own --name
   croncord serve --http 10.0.0.1:8470 … --print-unit >/etc/systemd/system/croncord.service
       install a systemd unit; then run `systemctl enable --now croncord` to start it now and at boot
 
@@ -100,7 +101,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
             if it.option:
                 group.add_argument(it.option, dest=it.name, help=_help(it), **_argparse_options(it))
     choose_common_options(
-        parser, "--config --data-dir --name --http --raft --label --tls-auto --check-config"
+        parser, "--config --data-dir --name --http --raft --label --no-tls --check-config"
     )
 
 
@@ -112,7 +113,7 @@ def _help(setting: Setting) -> str:
 
 def _argparse_options(setting: Setting) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments. An omitted option is None, and overrides nothing."""
-    if setting.name == "log_audit_entries":  # it has no `--no-` form
+    if setting.kind is bool and not setting.is_negatable:
         return {"action": "store_true", "default": None}
     if setting.kind in (bool, bool | None):
         return {"action": argparse.BooleanOptionalAction}

@@ -119,7 +119,7 @@ async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
     if not settings.join and not node_dir.record().joins_anew:
         raise ConfigError(
             "a worker must join an existing cluster",
-            hint="Specify a member of the cluster: --join http://HOST:8470",
+            hint="Specify a member of the cluster: --join https://HOST:8470",
         )
     clock = SystemClock()
     node_tls(settings, clock, received_ca_file=node_dir.authority_file)  # fail early on bad files

@@ -55,6 +55,8 @@ class Rule(Enum):
     DECLARED_PARAMETERS = 8, "A waiting run with variables needs a requester who can edit the job"
     # The last admin can be removed or demoted.
     LAST_ADMIN = 8, "The last user with the admin role keeps it"
+    # Only the member's log warns.
+    PLAIN_HTTP_PROBLEM = 8, "A member that serves plain HTTP without `no_tls` opens a problem"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

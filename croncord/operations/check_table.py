@@ -217,6 +217,7 @@ CHECKS: Final[Mapping[str, Lasting | Exempt]] = MappingProxyType(
         "backups": Exempt.LISTED,
         "empty cluster": Exempt.LISTED,
         "stored secrets": Exempt.LISTED,
+        "TLS": Exempt.LISTED,
         "certificates": Exempt.LISTED,
         "CA": Exempt.LISTED,
         "API tokens": Exempt.LISTED,

@@ -133,6 +133,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """The results of the node's own health checks."""
     certificate_expires_at: Time | None
     """Expiry of its TLS certificate; null without one."""
+    certificate_fingerprint: str | None = None
+    """The SHA-256 digest of a member's TLS certificate; null without one."""
     backup_at: Time | None = None
     """When it took its newest automatic backup; null if it has reported none."""
     keeps_backups: bool | None = None

@@ -78,6 +78,11 @@ def ca_fingerprint(pem: str) -> str:
     return urlsafe_b64encode(digest).decode().rstrip("=")
 
 
+def pin_of(token: str) -> str:
+    """Return the `ca_fingerprint` in a join token; empty unless its cluster has automatic TLS."""
+    return "".join(token.split(".")[2:])
+
+
 class NewInvitation(msgspec.Struct, frozen=True, kw_only=True):
     """A new join token, which is shown once, with the ID and key that the cluster stores."""
 

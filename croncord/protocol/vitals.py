@@ -61,6 +61,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     users: UnixUsers | None = None
     certificate_expires_at: datetime | None = None
     """None without a TLS certificate."""
+    certificate_fingerprint: str | None = None
+    """Members only: the SHA-256 digest of that certificate."""
     expiries: tuple[Expiry, ...] = ()
     """Of its certificate and its CA."""
     problems: dict[str, NodeProblem] = {}

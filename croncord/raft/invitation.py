@@ -45,6 +45,7 @@ from croncord.protocol.join import (
     NewInvitation,
     OpenedRequest,
     ca_fingerprint,
+    pin_of,
 )
 
 TOKEN_BYTES: Final = 32
@@ -213,7 +214,7 @@ class JoinCall:
 def pinned_ca(token: str) -> str:
     """Return the CA fingerprint in a token; empty if it has none. Raises ConfigError."""
     _read_token(token)
-    return "".join(token.split(".")[2:])
+    return pin_of(token)
 
 
 def id_of_token(token: str) -> str:

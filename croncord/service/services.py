@@ -69,6 +69,7 @@ class Services:
         workers: WorkerSessions | None = None,
         authority: Callable[[], str] = str,
         ca_with_key: Callable[[], str] = str,
+        no_tls: bool = False,
         abandoned: Callable[[], tuple[str, ...]] = tuple,
         freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
         provider: IdentityProvider | None = None,
@@ -115,7 +116,7 @@ class Services:
         )
         self.level = LevelService(state_client)
         self.join_tokens = JoinTokenService(
-            state_client, name, invitations, authority, tls_auto=bool(ca_with_key())
+            state_client, name, invitations, authority, tls_auto=bool(ca_with_key()), no_tls=no_tls
         )
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(

@@ -153,6 +153,11 @@ def ends_at(certificate: x509.Certificate) -> datetime:
     return certificate.not_valid_after_utc
 
 
+def fingerprint(certificate: x509.Certificate) -> str:
+    """Return the SHA-256 digest of a certificate, as browsers and OpenSSL show it."""
+    return certificate.fingerprint(SHA256()).hex(":").upper()
+
+
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)

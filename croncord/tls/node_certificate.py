@@ -36,6 +36,7 @@ class NodeTls:
         self.contexts: Contexts
         """Contexts for new connections. Replaced atomically, because other threads read them."""
         self.expires_at: datetime
+        self.fingerprint: str
         self.expiries: tuple[Expiry, ...]
         self.authority: str
         """The trusted CA certificates in PEM format."""
@@ -43,6 +44,7 @@ class NodeTls:
 
     def reload(self, at: datetime) -> None:
         """Reload the files. On ConfigError, the previous certificate stays in use."""
+        from croncord.tls.authority import fingerprint  # noqa: PLC0415  # see above
         from croncord.tls.certificate import check_files, expiries_of  # noqa: PLC0415  # see above
 
         certificate = check_files(self.files, self._identity, at)
@@ -50,6 +52,7 @@ class NodeTls:
         self.contexts, self.expiries = make_contexts(self.files), expiries_of(self.files)
         self.authority = _PRIVATE_KEY.sub("", authority)
         self.expires_at = certificate.not_valid_after_utc
+        self.fingerprint = fingerprint(certificate)
 
     def seconds_left(self, at: datetime) -> float:
         """Return the time until the certificate expires; negative if it has expired."""

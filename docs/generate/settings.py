@@ -57,6 +57,7 @@ _GUIDES: Final = {
     "peer": "reference/installation#use-a-static-peer-list",
     "secret_file": "secure/cluster-secret",
     "accept_secret_file": "secure/cluster-secret#rotating-the-cluster-secret",
+    "no_tls": "secure/tls#running-without-tls",
     "tls_auto": "secure/tls#automatic-tls",
     "tls_cert": "secure/tls#creating-certificates",
     "tls_mode": "secure/tls#enabling-tls-on-a-running-cluster",

@@ -178,7 +178,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         connected(show_status),
         "show cluster health and quorum; exits with 1 if runs are overdue or logs are missing, "
         "or with 3 if there is no leader",
-        example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
+        example="croncord cluster status --url https://10.0.0.1:8470,https://10.0.0.2:8470",
     )
     add_upgrade_check(verbs)
     _add_changes(verbs)

@@ -125,7 +125,7 @@ def _print_instructions(directory: "Directory", files: "Sequence[NodeFiles]") ->
         echo(f"  {row.name}: {row.certificate}  {row.key}  {directory.ca}")
     echo("Then start the node with --tls-cert cert.pem --tls-key key.pem --tls-ca ca.pem.")
     echo("A node that already uses TLS reloads renewed certificates on SIGHUP.")
-    echo("Browsers and API clients need only ca.pem: croncord --ca ca.pem, curl --cacert ca.pem.")
+    echo("The CLI and API clients need only ca.pem: croncord --ca ca.pem, curl --cacert ca.pem.")
     note(
         f"note: {directory.ca_key} can sign certificates for the whole cluster. Do not copy it to the nodes."
     )

@@ -239,6 +239,7 @@ def _print_node(node: NodeView) -> None:
             ("CPU limits", _cpu_limits(node)),
             ("log level", _log_level(node, now)),
             ("certificate expires", fmt.absolute(node.certificate_expires_at, now)),
+            ("certificate SHA-256", fmt.cell(node.certificate_fingerprint)),
             *((it.check, fmt.cell(f"{it.message}. {it.advice}")) for it in node.checks),
         ]
     )

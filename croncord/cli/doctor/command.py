@@ -52,7 +52,7 @@ def add_parser(nouns: Nouns[Any]) -> argparse.ArgumentParser:
         _examine,
         "check ports, quorum, consistency, clocks, versions, disks, overdue runs, missing logs and worker keys; "
         "exits with 1 if a check fails",
-        example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
+        example="croncord doctor\ncroncord doctor --url https://10.0.0.1:8470,https://10.0.0.2:8470",
     )
     doctor.set_defaults(feature_checks=[])
     return doctor

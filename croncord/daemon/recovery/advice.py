@@ -19,7 +19,7 @@ _CONTAINER_GUIDE: Final = "/docs/operate/container-recovery"
 _RESTORE_OPTIONS: Final = ("name", "http", "raft", "peer", "secret_file")
 _RESTORE_VARIABLES: Final = (
     *("advertise_http", "advertise_raft"),
-    *("tls_auto", "tls_mode", "tls_cert", "tls_key", "tls_ca", "tls_ca_key"),
+    *("no_tls", "tls_auto", "tls_mode", "tls_cert", "tls_key", "tls_ca", "tls_ca_key"),
 )
 """Settings that decide the node's addresses, and for which `cluster restore` has no option."""
 

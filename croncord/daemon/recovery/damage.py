@@ -14,7 +14,7 @@ from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir, check_worker_files, cluster_secret
 from croncord.daemon.joining import is_cluster_ready
 from croncord.daemon.recovery.advice import Advice
-from croncord.daemon.stored_ca import CA_FILE, encrypted_ca, has_ca
+from croncord.daemon.stored_ca import encrypted_ca, has_ca
 from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, StoreError
@@ -76,7 +76,7 @@ def check_essential_files(settings: Settings, advice: Advice) -> None:
         try:
             vault.open(CA_SECRET_NAME, encrypted_ca(node_dir))
         except StoreError:
-            path = node_dir.tls_dir / CA_FILE
+            path = node_dir.encrypted_ca_file
             if has_ca(node_dir):
                 message = (
                     f"tls_auto: cannot decrypt the CA in {path} with this node's cluster secret"

@@ -21,7 +21,6 @@ from yarl import URL
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs
 from croncord.config.loading import load_settings
-from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings
 from croncord.daemon.container.rejoin import add_rejoin
 from croncord.daemon.data_dir import DataDir
@@ -88,7 +87,7 @@ def recover(args: argparse.Namespace) -> int:
         named,
         os.environ,
         config_file(args.config, args.data_dir, os.environ),
-        place_of=lambda path: StoredIdentity(checked_place_of(path).identity),
+        place_of=lambda path: msgspec.structs.replace(checked_place_of(path), urls=()),
     )
     node_dir = DataDir(settings.data_dir)
     node_dir.check_not_removed()

@@ -118,7 +118,7 @@ def _load_settings(args: argparse.Namespace, default_name: str) -> Settings:
 
 def _nameless_place_of(data_dir: Path) -> StoredIdentity:
     place = checked_place_of(data_dir)
-    return StoredIdentity(msgspec.structs.replace(place.identity, name=""), place.urls)
+    return msgspec.structs.replace(place, identity=msgspec.structs.replace(place.identity, name=""))
 
 
 def plan_restore(args: argparse.Namespace, inputs: Inputs, backup: Backup) -> Plan:

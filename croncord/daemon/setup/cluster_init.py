@@ -13,7 +13,6 @@ from croncord.cli.format import printable
 from croncord.cli.parser import Verbs, choose_common_options
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.setup.host import (
-    CERTIFICATE_FILES,
     Changes,
     HostSetup,
     add_setup_options,
@@ -33,6 +32,8 @@ from croncord.node.host.listeners import own_addresses
 from croncord.operations import Input
 from croncord.operations.auth import CREATE_SETUP_LINK, LIST_USERS, PageQuery
 from croncord.operations.nodes import LIST_NODES, AwaitedNode, NodesQuery
+from croncord.tls.authority import fingerprint
+from croncord.tls.certificate import stored_certificates
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"
 """A documentation address (RFC 5737). It only selects a route; nothing is sent to it."""
@@ -68,7 +69,6 @@ def add_init(verbs: Verbs[Any]) -> None:
         metavar="FILE",
         help="file with the cluster secret to use (default: generate one)",
     )
-    verb.add_argument("--no-tls", action="store_true", help="do not encrypt HTTP traffic")
     add_setup_options(verb)
     choose_common_options(
         verb, "--host --name --label --run-as --tls-cert --tls-key --tls-ca --json"
@@ -133,10 +133,7 @@ def _changes(host: HostSetup, args: argparse.Namespace, *, was_set_up: bool) -> 
         changes["role"] = None
         if "tls_cert" not in host.present:
             changes["tls_ca"] = None  # it only verified the worker's previous cluster
-    if args.no_tls:
-        automatic = ("tls_auto", "tls_ca_key", "tls_host")
-        changes |= dict.fromkeys((*automatic, "tls_mode", *CERTIFICATE_FILES))
-    elif not was_set_up and "tls_cert" not in host.present:
+    if not (was_set_up or host.present.get("no_tls") or "tls_cert" in host.present):
         changes["tls_auto"] = True
     changes |= host.requested_changes()
     if was_set_up:
@@ -235,6 +232,14 @@ async def _awaited_nodes(host: HostSetup) -> Sequence[AwaitedNode]:
     return (await host.local_client().call(LIST_NODES, NodesQuery())).value.awaited
 
 
+def _fingerprint(host: HostSetup, settings: Settings) -> str | None:
+    """Return that of the running node's certificate. `croncord serve` prints it too."""
+    if host.service is None or not settings.has_certificate:
+        return None
+    found = stored_certificates(settings.tls_cert or host.node_dir.certificate_file)
+    return fingerprint(found[0]) if found else None
+
+
 def _report(
     host: HostSetup,
     settings: Settings,
@@ -247,8 +252,11 @@ def _report(
     ca_file = settings.tls_ca or (host.node_dir.authority_file if settings.tls_auto else None)
     verb = "was already set up" if was_set_up else "is set up"
     lines = [f"{settings.name} {verb} at {settings.http_url}."]
+    digest = _fingerprint(host, settings)
+    if digest:
+        lines.append(f"Certificate fingerprint (SHA-256): {digest}")
     if ca_file:
-        lines.append(f"CA certificate for browsers and API clients: {ca_file}")
+        lines.append(f"CA certificate for the CLI and API clients: {ca_file}")
     elif not is_loopback(urlsplit(settings.http_url).hostname or ""):
         lines.append("TLS is off, so passwords and scripts cross the network unencrypted.")
     lines.append(f"Keep a copy of {secret_file}: you need it to restore a backup.")
@@ -266,6 +274,7 @@ def _report(
         "url": settings.http_url,
         "was_set_up": was_set_up,
         "ca_file": str(ca_file) if ca_file else None,
+        "certificate_fingerprint": digest,
         "secret_file": str(secret_file),
         "setup_link": link,
     }

@@ -34,6 +34,7 @@ from croncord.text.os_errors import os_error_text
 
 CERTIFICATE_FILES: Final = {"tls_cert": "cert.pem", "tls_key": "key.pem", "tls_ca": "ca.pem"}
 """The settings for a certificate of the user's own CA, and the names of their copies."""
+_TLS_SETTINGS: Final = ("tls_auto", "tls_ca_key", "tls_host", "tls_mode", *CERTIFICATE_FILES)
 _SETTING_OPTIONS: Final = ("name", "data_dir", "http", "raft", "label", "tls_host")
 _PATHS_HINT: Final = (
     "Run the command as root, check the disk, or choose other paths with --config and --data-dir."
@@ -72,6 +73,7 @@ def add_setup_options(parser: argparse.ArgumentParser) -> None:
     )
     add("--json", action="store_true", help="print the result as JSON")
     add = parser.add_argument_group("TLS").add_argument
+    add("--no-tls", action="store_true", help="do not encrypt HTTP traffic")
     add(
         "--tls-host",
         action="append",
@@ -161,10 +163,11 @@ class HostSetup:
         """Return this member's TLS setup, even if it came from options instead of the file."""
         if (configured := tls_kind(self.present)) != "no TLS":
             return configured
-        required_tls = (self.data_dir / "ca.pem").exists()
-        if has_ca(self.node_dir) and (required_tls or self.node_dir.record().awaits_first_start):
+        if self.present.get("no_tls") or self.node_dir.place().scheme != "https":
+            return "no TLS"
+        if has_ca(self.node_dir):
             return "automatic TLS"
-        return "its own certificate" if required_tls else "no TLS"
+        return "its own certificate" if (self.data_dir / "ca.pem").exists() else "no TLS"
 
     def keeping_tls(self, changes: Changes) -> Changes:
         """Return the changes for a member of a running cluster.
@@ -191,6 +194,9 @@ class HostSetup:
             changes["data_dir"] = str(self.data_dir)
         if "tls_cert" in changes:
             changes |= {"tls_auto": None, "tls_ca_key": None, "tls_host": changes.get("tls_host")}
+            changes["no_tls"] = None
+        if self._args.no_tls:
+            changes = dict.fromkeys(_TLS_SETTINGS) | changes | {"no_tls": True}
         return changes
 
     def settings_with(self, changes: Changes, *, data_dir: Path | None = None) -> Settings:

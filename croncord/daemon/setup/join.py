@@ -275,7 +275,7 @@ def _joining_changes(host: HostSetup, urls: list[str], token: str) -> Changes:
             if advertised := host.present.get("advertise_http"):
                 changes["advertise_http"] = with_scheme(advertised, "http")
     if pinned_ca(token):
-        return changes | without_tls | {"tls_auto": True}
+        return changes | without_tls | {"tls_auto": True, "no_tls": None}
     return changes | {"tls_host": None}
 
 

@@ -275,7 +275,7 @@ class AdmissionService:
             yield FieldError(
                 "tls_auto",
                 "this cluster does not issue certificates automatically; join without "
-                "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS",
+                "--tls-auto, and pass --tls-cert and --tls-key if the cluster uses TLS, or else --no-tls",
             )
         # A worker gets a key instead of a certificate.
         if not self._authority() or not is_member or request.http.startswith("https:"):

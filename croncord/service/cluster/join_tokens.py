@@ -71,6 +71,7 @@ class JoinTokenService:
         authority: Callable[[], str],
         *,
         tls_auto: bool,
+        no_tls: bool,
     ) -> None:
         """`invitations` is None on a node without a cluster secret. `authority` returns the CA."""
         self._state_client = state_client
@@ -78,6 +79,7 @@ class JoinTokenService:
         self._invitations = invitations
         self._authority = authority
         self._tls_auto = tls_auto
+        self._no_tls = no_tls
 
     @implements(CREATE_JOIN_TOKEN)
     async def create(self, caller: Caller, given: JoinTokenCreation) -> JoinTokenAnswer:
@@ -161,6 +163,8 @@ class JoinTokenService:
         arguments = ["croncord", "join", *self._urls(), "--token", value]
         if self._needs_certificate(token):
             arguments += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
+        if self._no_tls and token.role != "worker":
+            arguments.append("--no-tls")
         if role:
             arguments += ["--role", role]
         if name := _exact_name(token):
@@ -182,6 +186,8 @@ class JoinTokenService:
             arguments += ["--role", role]
         if self._tls_auto and token.role != "worker":
             arguments.append("--tls-auto")
+        if self._no_tls and token.role != "worker":
+            arguments.append("--no-tls")
         if self._is_on_one_machine():
             arguments += self._options_beside_members(token)
         elif name := _exact_name(token):
@@ -198,6 +204,8 @@ class JoinTokenService:
             lines.append(f'role = "{role}"')
         if self._tls_auto and token.role != "worker":
             lines.append("tls_auto = true")
+        if self._no_tls and token.role != "worker":
+            lines.append("no_tls = true")
         if name := _exact_name(token):
             lines.append(f"name = {json.dumps(name, ensure_ascii=False)}")
         return "\n".join(lines)

@@ -262,6 +262,7 @@ def _with_report(view: NodeView, node: Node, report: NodeReport) -> NodeView:
         keeps_backups=vitals.keeps_backups,
         backup_at=iso_or_none(vitals.backup_at),
         certificate_expires_at=iso_or_none(vitals.certificate_expires_at),
+        certificate_fingerprint=vitals.certificate_fingerprint,
     )
 
 

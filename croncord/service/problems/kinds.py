@@ -406,6 +406,14 @@ KINDS: Final[Mapping[str, ProblemKind]] = MappingProxyType(
             "problem",
             of_alert=cluster_problem,
         ),
+        "plain_http": ProblemKind(
+            "No TLS",
+            "warning",
+            "is now encrypted, or unencrypted by choice",
+            "TLS",
+            "problem",
+            of_alert=cluster_problem,
+        ),
         "ca": _expiry_kind("CA", "got renewed or replaced", "CA"),
         "certificate": _expiry_kind("Certificate", "got renewed or removed", "certificates"),
         "token": _expiry_kind("API token", "got replaced or revoked", "API tokens")._replace(

@@ -79,6 +79,8 @@ class FleetNode:
         self.fleet = fleet
         self.name = name
         self.url = f"http://127.0.0.1:{http}"
+        self.listen = ""
+        """Its `http` setting, if that is not the address in `url`."""
         self.raft = f"127.0.0.1:{raft}"
         self.data_dir = fleet.directory / name
         self.log = fleet.directory / f"{name}.log"
@@ -96,7 +98,7 @@ class FleetNode:
     def start(self, *, environment: dict[str, str] | None = None) -> None:
         command = [*self.PROGRAM, "serve", *self._arguments]
         command += ["--name", self.name, "--data-dir", str(self.data_dir)]
-        command += ["--http", self.url.rpartition("/")[2], "--raft", self.raft]
+        command += ["--http", self.listen or self.url.rpartition("/")[2], "--raft", self.raft]
         command += ["--bootstrap-token-file", str(self.fleet.token_file)]
         place = None
         if self.release is not None:

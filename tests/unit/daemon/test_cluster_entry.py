@@ -103,12 +103,18 @@ async def test_a_member_that_was_started_without_its_secret_file_makes_no_secret
     assert DataDir(tmp_path).secret() is None
 
 
+async def test_empty_peers_do_not_create_a_plain_cluster_unless_asked_to(tmp_path):
+    peers = ("n9=127.0.0.1:1,http://127.0.0.1:2", "n1=127.0.0.1:3,http://127.0.0.1:4")
+    with pytest.raises(StartBlocked, match="a new one would serve plain HTTP"):
+        await place_of(tmp_path, peer=peers)
+
+
 async def test_a_fixed_group_starts_as_configured(tmp_path):
     peers = ("n9=10.0.0.9:8471,http://10.0.0.9:8470", "n1=10.0.0.1:8471,http://10.0.0.1:8470")
     secret = tmp_path / "secret"
     secret.write_text("a secret that all the nodes have")
     secret.chmod(0o600)
-    place = await place_of(tmp_path, peer=peers, secret_file=secret)
+    place = await place_of(tmp_path, peer=peers, secret_file=secret, no_tls=True)
     assert place.members == {"n9": "10.0.0.9:8471", "n1": "10.0.0.1:8471"}
     assert place.secret == b"a secret that all the nodes have"
     assert not (tmp_path / "cluster.secret").exists()

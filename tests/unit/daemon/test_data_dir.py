@@ -57,7 +57,7 @@ def test_the_disk_determines_the_identity_of_the_node(tmp_path):
     identity = NodeIdentity(name="n1", http="10.0.0.1:8470", raft="10.0.0.1:8471")
     DataDir(tmp_path).store_identity(identity)
     DataDir(tmp_path).store_cluster_record(ClusterRecord(urls=("http://10.0.0.2:8470",)))
-    assert place_of(tmp_path) == StoredIdentity(identity, ("http://10.0.0.2:8470",))
+    assert place_of(tmp_path) == StoredIdentity(identity, ("http://10.0.0.2:8470",), "http")
     (tmp_path / "node.json").write_text("{")
     with pytest.raises(ConfigError, match=r"node\.json"):
         place_of(tmp_path)

@@ -4,17 +4,23 @@ import json
 import os
 import tomllib
 from argparse import Namespace
+from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 
 from croncord.__main__ import main
+from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.setup import cluster_init, service_unit
 from croncord.daemon.setup.host import HostSetup
 from croncord.daemon.setup.join import _joining_changes
 from croncord.errors import ConfigError, Unauthenticated
+from croncord.node.vault import SecretVault
 from croncord.protocol.join import JoinAnswer, JoinRequest, ca_fingerprint
 from croncord.raft.invitation import Invitations, JoinCall, pinned_ca
+from croncord.tls.authority import fingerprint
+from croncord.tls.certificate import stored_certificates
 from tests.support.backend.services import CLUSTER_SECRET, fast_directory
 from tests.support.system.system_service import SERVICE_USER, needs_root, owners
 
@@ -67,6 +73,22 @@ def test_init_writes_addresses_tls_and_a_secret_and_a_second_run_changes_nothing
     assert [(path.stat().st_ino, path.read_bytes()) for path in files] == before
 
 
+def test_init_prints_the_fingerprint_of_the_certificate_that_the_service_has_issued(
+    tmp_path, init, monkeypatch
+):
+    def start(host):
+        host.service = Mock()
+        vault = SecretVault(host.node_dir.secret())
+        AutoTls(host.settings_with({}), host.node_dir, vault, datetime.now(UTC))
+        return ""
+
+    monkeypatch.setattr(HostSetup, "start", start)
+    printed = init().out
+    (issued,) = stored_certificates(tmp_path / "data/tls/node.pem")
+    assert f"Certificate fingerprint (SHA-256): {fingerprint(issued)}" in printed
+    assert "browser" not in printed
+
+
 def test_init_keeps_comments_other_settings_and_ports_and_drops_old_join_settings(tmp_path, init):
     (tmp_path / "etc").mkdir()
     (tmp_path / "etc/croncord.toml").write_text(
@@ -112,7 +134,7 @@ def test_init_does_not_change_the_tls_or_the_secret_of_a_running_cluster(tmp_pat
     init("--no-tls")
     mark_as_started(tmp_path)
     assert "TLS is off" in init().out
-    assert "tls_auto" not in config_of(tmp_path)
+    assert config_of(tmp_path).keys() & {"tls_auto", "no_tls"} == {"no_tls"}
     other = tmp_path / "other"
     other.write_text("another cluster secret")
     other.chmod(0o600)

@@ -110,7 +110,7 @@ async def open_problem(backend, kind):
             expiry = Expiry(kind, token.created_at, token.expires_at)
             [it] = expiry_problems([(token.id if kind == "token" else "n1", expiry)], now)
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
-        case "backup" | "empty_cluster" | "secret":
+        case "backup" | "empty_cluster" | "plain_http" | "secret":
             it = ClusterProblem(key=kind, name="backups", summary="fail", advice="croncord doctor")
             await backend.do(SetClusterProblem(at=now, term=state.term, problem=it))
         case _ if kind in LASTING_BY_KIND:
@@ -212,6 +212,7 @@ async def test_users_see_and_acknowledge_only_what_they_may(backend):
     seen = await listed(backend, SHOP)
     shared = [
         "empty_cluster",
+        "plain_http",
         "secret",
         "nodes",
         "delay",
