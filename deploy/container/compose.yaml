@@ -14,6 +14,7 @@ x-node: &node
   secrets: [cluster]
   environment:
     CRONCORD_HTTP: 0.0.0.0:8470
+    CRONCORD_NO_TLS: "true"  # the nodes have a network of their own, and the port is published on loopback only
     CRONCORD_RAFT: 0.0.0.0:8471
     CRONCORD_HEALTH_HTTP: 127.0.0.1:8472
     CRONCORD_SHUTDOWN_WAIT_SECONDS: "120"  # how long a node that stops waits for its runs

@@ -45,6 +45,8 @@ def settings_of(objects, name, tmp_path):
     variables = {"CRONCORD_NAME": f"{short}-0", "CRONCORD_DATA_DIR": str(tmp_path)}
     if kind == "StatefulSet":
         variables["CRONCORD_PEER"] = objects["ConfigMap/croncord-peers"]["data"]["peers"]
+    given = pod_of(objects, name)["containers"][0]["env"]
+    variables |= {it["name"]: it["value"] for it in given if it["name"] == "CRONCORD_NO_TLS"}
     return load_settings({}, variables, file)
 
 
@@ -82,6 +84,12 @@ def test_values_reach_the_settings(tmp_path):
     worker = settings_of(objects, "Deployment/croncord-worker-reports", tmp_path)
     assert (worker.labels, worker.log_format) == ({"team": "finance", "pool": "reports"}, "json")
     assert "replicas" not in objects["Deployment/croncord-worker-reports"]["spec"]
+
+
+def test_disabled_tls_is_not_implied_by_the_address(tmp_path):
+    objects = rendered("single-member", "--set", "tls.enabled=false")
+    member = settings_of(objects, "StatefulSet/croncord", tmp_path)
+    assert (member.no_tls, member.has_certificate) == (True, False)
 
 
 def test_a_setting_keeps_its_special_characters():

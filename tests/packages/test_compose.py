@@ -26,6 +26,7 @@ def test_each_node_of_the_compose_file_finds_the_others(name, tmp_path):
     settings = load_settings(flags, node["environment"], None)
     assert [peer.name for peer in settings.peers] == list(services)
     assert settings.http_url == f"http://{name}:8470"
+    assert not settings.needs_tls_choice
     assert settings.raft_address == f"{name}:8471"
     assert node["volumes"] == [f"{name}:/var/lib/croncord"]
 

@@ -65,6 +65,10 @@ env:
   {{- if .isMember }}
   - {name: CRONCORD_POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
   - {name: CRONCORD_PEER, valueFrom: {configMapKeyRef: {name: {{ include "croncord.name" .root }}-peers, key: peers}}}
+  {{- if not .root.Values.tls.enabled }}
+  {{- /* A variable, because the image of release 0.7.0 rejects this setting in a file. */}}
+  - {name: CRONCORD_NO_TLS, value: "true"}
+  {{- end }}
   {{- end }}
   {{- range .node.env }}
   - {{ toJson . }}

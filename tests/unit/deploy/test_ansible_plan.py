@@ -339,6 +339,25 @@ def test_a_truncated_secret_is_replaced_with_that_of_another_member(host):
     assert (plan["problems"], [it["content"] for it in plan["files"]]) == ([], [SECRET])
 
 
+@pytest.mark.parametrize(("release", "no_tls"), [("0.8.0-1a2b3c4d", True), ("0.7.0-1a2b", None)])
+def test_a_cluster_without_tls_gets_no_tls_if_its_release_has_that_setting(host, release, no_tls):
+    member = host()
+    assert member.apply(member.plan(tls=False, release=release)).get("no_tls") is no_tls
+    assert "no_tls" not in member.apply(member.plan())
+
+
+def test_adoption_keeps_tls_that_an_address_implies_and_makes_no_choice_for_a_plain_node(host):
+    member = host()
+    member.has_run()
+    member.configure(http="10.0.0.1:9470", raft="10.0.0.1:9471")
+    assert not survey(member)["default_tls"]
+    assert "no_tls" not in member.plan(tls=False)["node"]["settings"]
+    for name in ("ca.pem", "tls/ca.encrypted"):
+        member.write(member.data / name, CA)
+    assert survey(member)["has_auto_tls"]
+    assert member.apply(member.plan())["tls_auto"]
+
+
 def test_a_node_of_the_older_role_keeps_its_secret_file_and_manual_settings(host):
     member = host().by_old_role(public_url="https://old", output_bytes=5, oidc_issuer="https://sso")
     plan = member.plan(ca=CA)

@@ -372,6 +372,7 @@ class Plan:
         if self._credential == "key":
             settings |= {"tls_cert": None, "tls_key": None, "tls_host": None}
         kind = self._tls_kind()
+        self._record_tls_choice()
         if kind == "none":
             settings |= dict.fromkeys((*_CERTIFICATE, "tls_host", "tls_mode"))
             if self._is_worker:
@@ -388,6 +389,14 @@ class Plan:
             return "ca"
         settings |= {"tls_cert": self._path("cert.pem"), "tls_key": self._path("key.pem")}
         return "node"
+
+    def _record_tls_choice(self) -> None:
+        """Set `no_tls` for `croncord_tls: false`, unless that is only an adopted cluster's default."""
+        is_unknown_setting = _minor_version(self._wanted["release"]) == 7
+        if self._wanted["tls"] or self._is_worker or is_unknown_setting:
+            self._settings["no_tls"] = None
+        elif self._cluster["default_tls"]:
+            self._settings["no_tls"] = True
 
     def _tls_kind(self) -> str:
         """Return who issues the certificates: `auto`, the `role`, the user (`own`), or `none`."""

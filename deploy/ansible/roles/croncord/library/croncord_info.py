@@ -89,6 +89,10 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
     if _former_role(configured) or ("data_dir" in settings and not _former_role(data_dir)):
         data_dir = configured
     was = _former_role(data_dir)
+    has_ca_key = (data_dir / "tls/ca.encrypted").exists()
+    requires_tls = (data_dir / "ca.pem").exists()
+    if has_ca_key and requires_tls and not settings.keys() & {"tls_cert", "no_tls"}:
+        settings.setdefault("tls_auto", True)  # the node's address implies it
     identity = _json(data_dir / "node.json")
     record = _json(config_dir / "ansible.json")
     is_older = is_from_older_role(config_file)
@@ -131,7 +135,7 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         "accepted_digest": digest(file("accept_secret_file")),
         "has_token": bool(token),
         "has_key": (data_dir / "worker.key").exists(),
-        "has_ca_key": (data_dir / "tls/ca.encrypted").exists(),
+        "has_ca_key": has_ca_key,
         "ca": file("tls_ca", data_dir / "cluster-ca.pem"),
         "certificate": "".join(re.findall(_CERTIFICATE, file("tls_cert"))[:1]),
         "credentials": {"secret": secret, "token": token},
