@@ -468,7 +468,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     needs_own_user: bool = False
     is_user_implied: bool = False
     """Whether the job has the default of level 7: root where allowed, but a container's own user."""
-    """Whether the start is refused if `user` is root or the daemon's user."""
+    """See `JobRights`."""
     upstream_files: Path | None = None
     given_files: Path | None = None
     """The results of `Runner.fetch_files` and `fetch_input_files`. The run takes ownership of them."""

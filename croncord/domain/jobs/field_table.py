@@ -528,8 +528,8 @@ FIELDS: Final = (
         "working_directory", "Working directory", "--working-directory", "DIR", "directory to run the script in",
     ),
     JobField(
-        "user", "User", "--user", "NAME", "run as this user; the node must run as root",
-        "Unix user that runs the script. Leave empty for the user that CronCord runs as.",
+        "user", "User", "--user", "NAME", "run as this user; the host must allow other users",
+        "Unix user that runs the script. Leave empty for the default user, croncord.",
     ),
 )  # fmt: skip
 

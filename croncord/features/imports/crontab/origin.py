@@ -295,7 +295,7 @@ def import_refusal(now: JobSpec, updated: JobSpec, of_host: JobSpec) -> str:
     name = shlex.quote(now.name)
     review = f"review that with `croncord job show {name}` and `croncord job versions {name}`"
     if updated.user != now.user:
-        user = updated.user or "the daemon's user"
+        user = updated.user or "the default user"
         edit = f"croncord job edit {name} --user {shlex.quote(updated.user)}"
         return f"{edited} run as {user}; {review}, then undo the edit or run `{edit}`"
     if not now.target.labels.items() <= updated.target.labels.items():
