@@ -152,7 +152,7 @@ ACCESS = [
         "user:eve",
         "operator of a",
     ),
-    (PutUser(at=NOON, user=user(role="admin")), "user.edit", "user:eve", "role admin"),
+    (PutUser(at=NOON, user=user(role="operator")), "user.edit", "user:eve", "role operator"),
     (
         AdmitUser(at=NOON, name="zoe", account=ACCOUNT, role="viewer"),
         "user.admit",

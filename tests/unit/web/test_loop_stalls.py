@@ -109,6 +109,10 @@ def no_garbage_collection():
     gc.enable()
 
 
+RESTRICTED = ("/api/v1/sources", "/api/v1/tokens", "/api/v1/credentials")
+"""The service denies these to the token of a viewer."""
+
+
 def requests(run_id):
     """Yield name, method, path, role, body and expected status of each request."""
     parts = {"name": "n1", "job": "job-0", "run": run_id, "flow": run_id, "calendar": "never"}
@@ -117,7 +121,7 @@ def requests(run_id):
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
             status = 404 if endpoint.path.startswith(NOT_FOUND) else 200
-            is_for_viewers = endpoint.role == "viewer" and "/sources" not in endpoint.path
+            is_for_viewers = endpoint.role == "viewer" and not endpoint.path.startswith(RESTRICTED)
             for role in ("viewer", "team") if is_for_viewers else ("admin",):
                 for query in QUERIES.get(endpoint.path, [""]):
                     path = f"{endpoint.path.format(**parts)}?{query}"

@@ -167,7 +167,8 @@ async def two_teams(api):
 
 @pytest.mark.parametrize("endpoint", LISTS, ids=lambda e: f"{e.method} {e.path}")
 async def test_no_list_names_a_hidden_job(two_teams, endpoint):
-    if endpoint.path in STREAMS or endpoint.role == "admin":
+    is_for_admins = ROW_OF[call_of(endpoint)] is ROW_OF["GET /api/v1/users"]
+    if endpoint.path in STREAMS or endpoint.role == "admin" or is_for_admins:
         return
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
     if endpoint.path == "/api/v1/logs/search":

@@ -99,7 +99,7 @@ class Webhook(Trial):
 
 
 class WebhookWithInputs(Webhook):
-    fields, environment = {"environment": {"STAGE": "test"}}, {"STAGE": "prod"}
+    fields, environment = {"parameters": [{"name": "STAGE"}]}, {"STAGE": "prod"}
 
 
 class PausableWebhook(Webhook):

@@ -198,7 +198,7 @@ async def test_the_command_palette_finds_headings(page_client):
 
 async def test_an_error_links_to_its_page(page_client):
     await page_client.sign_in("viewer")
-    response = await page_client.get("/settings/tokens")
+    response = await page_client.get("/settings/users")
     assert response.status == 403
     assert response.headers["Link"] == '</docs/secure/users#roles>; rel="help"'
     assert "/docs/secure/users#roles" in links_in(await response.text())
