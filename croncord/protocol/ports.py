@@ -27,6 +27,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.domain.runs.summary import RunSummary
 from croncord.domain.totals import Total, TotalsIndex, TotalsPage
+from croncord.text.credentials import Credential
 from croncord.text.crontab_line import CrontabLine
 
 # Logs and history
@@ -445,6 +446,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """More values to mask: the secrets in upstream outputs."""
     private_environment: Mapping[str, str] = {}
     """Variables that contain such values. Like `secrets`, they do not stay on the disk."""
+    credentials: tuple[Credential, ...] = ()
+    """The recognized credentials in the definition and the inputs, which are masked too."""
     working_directory: str
     user: str
     timeout_seconds: int | None
@@ -483,7 +486,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_secrets(self) -> bool:
         """Whether the shim has anything to mask."""
-        return bool(self.secrets or self.masked)
+        return bool(self.secrets or self.masked or self.credentials)
 
 
 Outcome = Literal[

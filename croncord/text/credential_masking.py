@@ -1,12 +1,14 @@
 """Masks recognized credentials in the output of a script, without damage to ordinary text.
 
-A value is also found if it is percent-encoded or decoded, quoted by `sh -x`, or escaped in JSON or
-a Python traceback. If a text is cut inside a value that is masked anywhere, a rest of four or more
+A value is also found in its `encoded_forms`, percent-decoded, quoted by `sh -x`, or escaped in a
+Python traceback. If a text is cut inside a value that is masked anywhere, a rest of four or more
 characters is masked.
 
 Imported by the shim: standard library only.
 """
 
+import binascii
+import json
 import re
 from collections.abc import Iterable, Iterator
 from itertools import islice
@@ -17,6 +19,8 @@ from croncord.text.credentials import (
     Credential,
     Span,
     credential_spans,
+    printed_spans,
+    printed_variable_spans,
     unquoted,
     url_password_spans,
 )
@@ -39,32 +43,100 @@ _URL_CHARACTERS: Final = 300
 _TRIES_PER_CUT: Final = 8
 """These four bound the time that a hostile job can cause."""
 _ELLIPSIS: Final = r'"?…'
+_UNENCODED_IN_URLS: Final = (b"", b"/", b"!'()*", b"!#$%&'()+*,/:;=?@[]")
+"""What is kept by most libraries, in a path, by JavaScript, and in a whole URL."""
+_BASE64_COLUMNS: Final = 76
+_URL_SAFE: Final = str.maketrans("+/", "-_")
+_ESCAPED_BY_GO: Final = {ord(it): f"\\u{ord(it):04x}" for it in "<>&"}
+
+
+def encoded_forms(value: str) -> set[str]:
+    """Return a value in Base64, in a URL and in a JSON string, as common programs write it."""
+    data = value.encode(errors="surrogateescape")
+    forms = {*_base64_forms(data), *_percent_forms(data), *_json_forms(value)}
+    return {it for it in forms if len(it) >= CHARACTERS_MIN and it != value}
+
+
+def _base64_forms(data: bytes) -> Iterator[str]:
+    """Yield the characters that depend only on the data, after any number of other bytes.
+
+    In `Authorization: Basic`, for example, the user's name comes first.
+    """
+    for offset, shared in ((0, 0), (1, 2), (2, 3)):
+        padded = binascii.b2a_base64(bytes(offset) + data, newline=False).decode()
+        own = padded[shared : (offset + len(data)) * 8 // 6]
+        yield from (own, own.translate(_URL_SAFE), padded[shared:])
+        if not offset:  # `base64` wraps its lines
+            lines = (own[at : at + _BASE64_COLUMNS] for at in range(0, len(own), _BASE64_COLUMNS))
+            yield from (it for it in lines if len(it) >= _LINE_CHARACTERS_MIN)
+
+
+def _percent_forms(data: bytes) -> Iterator[str]:
+    for kept in _UNENCODED_IN_URLS:
+        pattern = rb"[^\w.~%b-]" % re.escape(kept)
+        upper = re.sub(pattern, lambda it: b"%%%02X" % ord(it[0]), data).decode()
+        lower = re.sub(pattern, lambda it: b"%%%02x" % ord(it[0]), data).decode()
+        yield from (upper, lower, upper.replace("%20", "+"), lower.replace("%20", "+"))
+
+
+def _json_forms(value: str) -> Iterator[str]:
+    in_ascii = json.dumps(value)[1:-1]
+    in_utf8 = json.dumps(value, ensure_ascii=False)[1:-1]
+    yield from (in_ascii, in_utf8)
+    yield in_ascii.replace("/", "\\/")  # PHP
+    yield in_utf8.translate(_ESCAPED_BY_GO)
+
+
+def with_stars(data: bytes, before: bytes = b"") -> bytes:
+    """Overwrite the `printed_spans` in a piece of a log, which follows `before`, at equal length."""
+    spans = printed_spans((before + data).decode("latin-1"))
+    if not spans:
+        return data
+    masked = bytearray(before + data)
+    for start, stop in spans:
+        masked[start:stop] = b"*" * (stop - start)
+    return bytes(masked[len(before) :])
+
+
+def with_spans_masked(text: str, spans: Iterable[Span], mask: str = MASK) -> str:
+    """Replace each span, and spans that touch each other together."""
+    parts: list[str] = []
+    end = 0
+    for start, stop in sorted(spans):
+        if not parts or start > end:
+            parts += [text[end:start], mask]
+        end = max(end, stop)
+    return "".join([*parts, text[end:]])
 
 
 def with_spellings(credentials: Iterable[Credential]) -> list[Credential]:
     """Add the forms in which programs print each credential, and drop what is never masked."""
-    found: dict[Credential, None] = {}
-    for value, search in credentials:
-        if search == "in_place" and value:
-            found[Credential(value, search)] = None
-        elif search in ("anywhere", "as_word"):
+    # The values come first, so that the limit drops only forms.
+    found = dict.fromkeys(it for it in credentials if it.value and it.search != "nowhere")
+    for value, search in [*found]:
+        if search != "in_place":
             forms = (it for it in _spellings(value) if len(it) >= CHARACTERS_MIN)
             found |= dict.fromkeys(Credential(it, search) for it in forms)
+            # Encoded, even a word is no ordinary text.
+            encoded = {it for plain in _plain_forms(value) for it in encoded_forms(plain)}
+            found |= dict.fromkeys(Credential(it, "anywhere") for it in sorted(encoded))
         if len(found) >= _VALUES_MAX:
             break
     return [*found][:_VALUES_MAX]
 
 
-def _spellings(value: str) -> Iterator[str]:
+def _plain_forms(value: str) -> Iterable[str]:
     unescaped = re.sub(r"\\(.)", r"\1", value)  # by a shell, or by cron before `%`
-    for it in dict.fromkeys((value, unescaped, _percent_decoded(unescaped))):
+    return dict.fromkeys((value, unescaped, _percent_decoded(unescaped)))
+
+
+def _spellings(value: str) -> Iterator[str]:
+    for it in _plain_forms(value):
         yield it
         yield " ".join(it.split())
         yield it.replace("'", "'\\''")  # set -x
         escaped = it.replace("\\", "\\\\").replace("\n", "\\n")
         yield escaped.replace("'", "\\'")  # a traceback
-        yield escaped.replace('"', '\\"')  # JSON
-        yield re.sub(r"[ -,/:-@\[-^`{-}]", lambda found: f"%{ord(found[0]):02X}", it)
     if "\n" in value:
         lines = map(str.strip, value.splitlines())
         yield from (it for it in lines if len(it) >= _LINE_CHARACTERS_MIN)
@@ -78,7 +150,7 @@ def _percent_decoded(value: str) -> str:
 
 
 class CredentialMask:
-    """Masks the given credentials, and the password of every URL."""
+    """Masks the given credentials, the password of every URL, and printed variables with one."""
 
     def __init__(self, credentials: Iterable[Credential]) -> None:
         known = with_spellings(credentials)
@@ -94,24 +166,23 @@ class CredentialMask:
         if is_end_cut:
             cuts.append((len(text), len(text)))
         spans = [*url_password_spans(text), *_cut_url_passwords(text, cuts)]
+        spans += printed_variable_spans(text)
         if self._values:
-            spans += self._whole_values(text)
+            spans += self.known_spans(text)
+            spans += self._marked_values(text)
             spans += self._cut_values(text, cuts)
-        parts: list[str] = []
-        end = 0
-        for start, stop in sorted(spans):
-            if not parts or start > end:
-                parts += [text[end:start], MASK]
-            end = max(end, stop)
-        return "".join([*parts, text[end:]])
+        return with_spans_masked(text, spans)
 
-    def _whole_values(self, text: str) -> Iterator[Span]:
+    def known_spans(self, text: str) -> Iterator[Span]:
+        """Yield where the given credentials occur, except those that look like ordinary text."""
         yield from _occurrences(text, self._distinct)
         word_start = re.compile(WORD_START)
         word_end = re.compile(WORD_END)
         for start, stop in _occurrences(text, self._words):
             if word_start.match(text, start) and word_end.match(text, stop):
                 yield start, stop
+
+    def _marked_values(self, text: str) -> Iterator[Span]:
         for start, stop in credential_spans(text):
             value = unquoted(text[start:stop])
             if value in self._values:

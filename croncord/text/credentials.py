@@ -1,14 +1,14 @@
 """Recognition of credentials in variables and commands. No other module decides what one is.
 
-A recognized credential causes a warning, and is masked where a command is shown. Its `Search`
-says whether it can also be masked in a script's output without damage to ordinary text.
+A recognized credential is masked where a definition is shown. Its `Search` says whether it can also
+be masked in a script's output without damage to ordinary text.
 
 Imported by the shim: standard library only, and each pattern is compiled on its first use.
 """
 
 import re
 from collections.abc import Iterable, Iterator
-from functools import cache
+from functools import cache, lru_cache
 from typing import Final, Literal, NamedTuple
 
 Span = tuple[int, int]
@@ -17,6 +17,8 @@ Search = Literal["anywhere", "as_word", "in_place", "nowhere"]
 
 CHARACTERS_MIN: Final = 4
 """A shorter value would match everywhere."""
+PRINTED_CHARACTERS_MAX: Final = 512
+"""How far `printed_spans` must see back from the end of a piece."""
 _DISTINCT_CHARACTERS_MIN: Final = 8
 _KEY_CHARACTERS_MIN: Final = 16
 
@@ -79,6 +81,40 @@ _FORMATS: Final = (
     r"(?<![\w-])(?P<secret>(?:gh[pousr]_|github_pat_|glpat-|xox[abp]-|[sr]k_live_|eyJ)[\w.-]{16,})",
     r"(?i)(?:hooks\.slack\.com|hc-ping\.com|nosnch\.in|cronitor\.link|/api/push)/(?P<secret>[\w/-]++)",
 )
+_IN_FORMATS: Final = (
+    *(
+        "://",
+        "pass:",
+        "identified",
+        "ghp_",
+        "gho_",
+        "ghu_",
+        "ghs_",
+        "ghr_",
+        "github_pat_",
+        "glpat-",
+    ),
+    *("xox", "k_live_", "eyj", "slack.com", "hc-ping", "nosnch", "cronitor", "/api/push"),
+)
+_IN_NAMES: Final = (
+    *(
+        "pass",
+        "secret",
+        "token",
+        "credential",
+        "key",
+        "webhook",
+        "auth",
+        "pat",
+        "dsn",
+        "pwd",
+        "cookie",
+    ),
+)
+"""Each match of `_FORMATS`, and of `_NAME` or `_HEADER`, has one of these texts in lower case.
+
+Most scripts have none, and are examined several times faster without the patterns.
+"""
 _CONNECTION_STRINGS: Final = (
     r"(?<!\S)(?!mailto:)[^\s/:@]*+:(?!//)(?P<secret>[^\s@]{1,256}+)@(?!sha256:)",
     r"(?i)(?:passw(?:or)?d|pwd|secret|token|api_?key)=(?P<secret>[^\s;&]++)",
@@ -102,11 +138,26 @@ _URL_PATH: Final = r"""https?://[^\s/'"]++([^\s'"]*+)"""
 _URL_KEY: Final = r"(?<![\w:-])[\w:-]{20,}+"
 """Such as the key in the path of a chat's webhook or of a monitor's ping URL."""
 _URL_WORDS: Final = r"(?:(?:[A-Za-z]{1,20}+\d{0,2}+|\d{1,8}+)(?:[-_:]|$))+"
+_PRINTED_NAME_ENDS: Final = (
+    *("PASSWORD=", "PASSWD=", "PASSPHRASE=", "PASS=", "_PWD=", "SECRET=", "TOKEN=", "KEY="),
+)
+"""A search for literal text is many times faster than one for a pattern."""
+_PRINTED_VALUE: Final = r"""'([^'\n]++)|"([^"\n]++)|([^\s'"\x1b]++)"""
+_NAME_CHARACTERS: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_"
+_NAME_CHARACTERS_MAX: Final = 64
+_OTHER_TEXT: Final = r"""\d++[^\w@]|.*["'<>\]]"""
+"""A port and other text, up to an email address, as in `"http://db:80","ada@example.com"`."""
+_OPEN_USER_INFO: Final = r"://[^\s/:@\[]*+:(?!\d++(?!\w))(?P<secret>[^\s@/]{1,256}+)\Z"
 
 
 class Credential(NamedTuple):
     value: str
     search: Search
+
+    @property
+    def is_searched(self) -> bool:
+        """Whether logs are searched for the value."""
+        return self.search in ("anywhere", "as_word")
 
 
 class _Match(NamedTuple):
@@ -125,10 +176,6 @@ def is_credential(name: str, value: str) -> bool:
     return bool(credentials_in_variable(name, value))
 
 
-def has_credential(command: str) -> bool:
-    return any(_command_matches(command)) or any(_in_assignments(command))
-
-
 def credential_spans(command: str) -> list[Span]:
     """Return where a command has credentials, with their quotes, in order. They can overlap.
 
@@ -142,6 +189,64 @@ def url_password_spans(text: str) -> list[Span]:
     """Return the only credentials that can be recognized in any text without a guess."""
     found = _compiled(_USER_INFO).finditer(text)
     return [it.span("secret") for it in found if not _compiled(_REFERENCE).match(it["secret"])]
+
+
+def printed_variable_spans(text: str) -> Iterator[Span]:
+    """Yield the values in lines such as `PGPASSWORD=…`, which `env` and `set -x` print."""
+    for name_end in _PRINTED_NAME_ENDS:
+        at = 0
+        while (start := text.find(name_end, at)) >= 0:
+            at = start + len(name_end)
+            before = text[max(0, at - _NAME_CHARACTERS_MAX) : at - 1]
+            name = before[len(before.rstrip(_NAME_CHARACTERS)) :]
+            if found := _compiled(_PRINTED_VALUE).match(text, at):
+                at = found.end()
+                value = found.lastindex or 0
+                if _is_printed_credential(name, found[value]):
+                    yield found.span(value)
+
+
+@lru_cache(maxsize=256)  # a traced loop prints the same line many times
+def _is_printed_credential(name: str, value: str) -> bool:
+    if _compiled(_REFERENCE).match(value) or not _is_named_credential(name, value):
+        return False
+    return _credential(value, is_certain=_is_certain(name)).is_searched
+
+
+def printed_spans(text: str) -> list[Span]:
+    """Return the credentials in a piece of a log that its job does not need to know.
+
+    Every log is scanned, and masking cannot be undone, so these are only the surest forms.
+    """
+    spans = [*printed_variable_spans(text)] if "=" in text else []
+    in_urls = url_password_spans(text) if "@" in text else []
+    # The `@` may be in the next piece.
+    if cut := _compiled(_OPEN_USER_INFO).search(text, max(0, len(text) - PRINTED_CHARACTERS_MAX)):
+        in_urls.append(cut.span("secret"))
+    return spans + [it for it in in_urls if not _compiled(_OTHER_TEXT).match(text, *it)]
+
+
+def spans_in_variable(name: str, value: str) -> list[Span]:
+    """Return the parts of a variable's value that are masked where it is shown."""
+    if _is_named_credential(name, value) or _is_named_key(name, value):
+        if _credential(value, is_certain=_is_certain(name)).search != "nowhere":
+            return [(0, len(value))]
+    return [it.span for it in (*_matches(value), *_formatted(value, _CONNECTION_STRINGS))]
+
+
+def spans_in_command(command: str) -> list[Span]:
+    """Return the parts of a command or script that are masked where it is shown."""
+    found = [it.span for it in _command_matches(command) if not _is_code(command, it)]
+    for it in _compiled(_VARIABLE).finditer(command):
+        at = it.start("value")
+        found += [(at + a, at + b) for a, b in spans_in_variable(it["name"], it["value"])]
+    return found
+
+
+def spans_in_prose(text: str) -> list[Span]:
+    """Like `spans_in_command`, but keep a runbook's URL and words such as `token: see the wiki`."""
+    found = (it for it in _marked_matches(text) if not _compiled(_REFERENCE).match(it.text))
+    return [it.span for it in found if it.is_certain or not _is_ordinary(it.text)]
 
 
 def credentials_in_variable(name: str, value: str) -> list[Credential]:
@@ -160,10 +265,13 @@ def credentials_in_command(command: str) -> list[Credential]:
     """Return the values as the program gets them. A script counts as a command."""
     found = [*_in_assignments(command)]
     for it in _command_matches(command):
-        if _compiled(_CODE).match(it.text) and command[it.span[0] - 1] == "=":
-            continue
-        found.append(_credential(unquoted(it.text), is_certain=it.is_certain))
+        if not _is_code(command, it):
+            found.append(_credential(unquoted(it.text), is_certain=it.is_certain))
     return found
+
+
+def _is_code(command: str, match: _Match) -> bool:
+    return bool(_compiled(_CODE).match(match.text)) and command[match.span[0] - 1] == "="
 
 
 def unquoted(word: str) -> str:
@@ -232,12 +340,26 @@ def _command_matches(command: str) -> Iterator[_Match]:
     return (it for it in _matches(command) if not _compiled(_REFERENCE).match(it.text))
 
 
+def _marked_matches(text: str) -> Iterator[_Match]:
+    """Yield the values that a name, an option or a prefix marks as credentials."""
+    lower = text.casefold()
+    if any(it in lower for it in _IN_FORMATS):
+        yield from _formatted(text, _FORMATS)
+    if any(it in lower for it in _IN_NAMES):
+        yield from _formatted(text, [_HEADER], is_certain=False)
+        yield from _named_values(text, _ASSIGNMENT)
+        yield from _named_values(text, _OPTION)
+    if any(map(_is_program, {*_compiled(_LEXEME).findall(text)})):
+        yield from _option_values(text)
+
+
+@lru_cache(maxsize=1024)
+def _is_program(word: str) -> bool:
+    return bool(_compiled(_PROGRAM).fullmatch(word))
+
+
 def _matches(text: str) -> Iterator[_Match]:
-    yield from _formatted(text, _FORMATS)
-    yield from _formatted(text, [_HEADER], is_certain=False)
-    yield from _named_values(text, _ASSIGNMENT)
-    yield from _named_values(text, _OPTION)
-    yield from _option_values(text)
+    yield from _marked_matches(text)
     for url in _compiled(_URL_PATH).finditer(text):
         for token in _compiled(_URL_KEY).finditer(text, *url.span(1)):
             if not _compiled(_URL_WORDS).fullmatch(token[0]):

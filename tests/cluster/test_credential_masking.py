@@ -145,7 +145,7 @@ def test_passwords_of_a_crontab_reach_no_channel_or_problem_list(tmp_path):
         add_channels(node, sink)
         item = adopt(node)
         node.change("PATCH", f"{API}/jobs/{item['job']}", {"notify": {"on": ["failure", "output"]}})
-        assert "hunter2" in run(node, item["job"])["excerpt"]
+        assert "connecting with ***" in run(node, item["job"])["excerpt"]
         wait_for(lambda: outputs_sent(sink) == 3, what="the output, in all but Alertmanager")
         sent = wait_for(lambda: errors_sent(sink), what="an alert in each channel")
         assert [kind for kind, it in sent.items() if "hunter2" in it] == []
@@ -154,7 +154,6 @@ def test_passwords_of_a_crontab_reach_no_channel_or_problem_list(tmp_path):
         shown = problem_lists(node)
         assert "postgres://app:***@db/app" in shown[0]
         assert [it for it in shown if "hunter2" in it] == []
-        assert any("notifications mask it" in it for it in item["warnings"])
 
 
 @pytest.mark.parametrize("variable", ["API_TOKEN", "DB_PASSWORD"])

@@ -172,3 +172,34 @@ def test_with_every_member_full_a_gap_names_the_node_and_an_artifact_fails(fleet
     )
     for node in fleet.nodes:
         assert log_of(node, run["id"]).startswith(b"first\n" + marker.encode())
+
+
+@pytest.mark.parametrize("node", ["n2", "w1"])
+def test_recognized_credentials_are_in_no_stored_log(fleet, node):
+    target = {"nodes": [node]}
+    first = {
+        "name": f"dump-{node}",
+        "script": 'echo "using $PGPASSWORD"; printf "a:$PGPASSWORD" | base64; echo "::output dsn=app/$PGPASSWORD"',
+        "environment": {"PGPASSWORD": "Zq7hunter2Wx"},
+    }
+    second = {
+        "name": f"load-{node}",
+        "script": 'echo "got $CRONCORD_OUTPUT_dsn"; printf "$CRONCORD_OUTPUT_dsn" | wc -c',
+        "after": [{"job": first["name"]}],
+    }
+    plain = {"name": f"plain-{node}", "script": "echo amqp:/''/app:hunter3@mq; exit 1"}
+    leader = fleet["n1"]
+    for job in (first, second, plain):
+        leader.post(f"{API}/jobs", job | {"target": target})
+    for job in (first, plain):
+        leader.post(f"{API}/jobs/{job['name']}/run")
+
+    def log_of(job):
+        path = f"{API}/runs?job={job['name']}"
+        (run,) = wait_for(lambda: leader.get(path)["items"], what="the run")
+        assert "hunter" not in str(fleet.wait_run(run["id"]))
+        return leader.call("GET", f"{API}/runs/{run['id']}/log").body
+
+    assert log_of(first) == b"using ***\nYTp***\n::output dsn=app/***\n"
+    assert log_of(second) == b"got app/***\n16\n"
+    assert log_of(plain) == b"amqp://app:*******@mq\n"

@@ -27,6 +27,7 @@ from croncord.service.auth.users import sha256
 from croncord.service.state_client import caller_check
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.heartbeats import AttachPingLog, PingEvent, RecordPing
+from croncord.text.credential_masking import with_stars
 
 BODY_BYTES_MAX: Final = 2**20
 """A longer request body is truncated to its end."""
@@ -79,6 +80,7 @@ class PingService:
         caller = self._webhooks.caller_of(job_id, address, remote)
         data, dropped_bytes = await read_body()
         data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
+        data = with_stars(data)
         state = self._state_client.state
         now = self._state_client.now()
         job = state.jobs.get(job_id)

@@ -15,11 +15,13 @@ from croncord.node.shim.output_record import MASKED
 from croncord.protocol.ports import ProcessEnd, Vault
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import may_receive_secrets
+from croncord.text.credentials import Credential
 
 
 class _Unmasked(msgspec.Struct, frozen=True):
     values: dict[str, str]
     secrets: tuple[str, ...]
+    credentials: tuple[Credential, ...] = ()
 
 
 class UnmaskedOutputs(NamedTuple):
@@ -30,6 +32,8 @@ class UnmaskedOutputs(NamedTuple):
     """Parts of the values that must be masked."""
     errors: dict[str, str]
     """Why an output is unavailable, by name."""
+    credentials: list[Credential]
+    """The recognized credentials in the values."""
 
 
 def audience(state: ClusterState, run: Run | None) -> tuple[str, ...] | None:
@@ -62,7 +66,7 @@ def true_outputs(
 
     `may_be_masked` is false if the run is known to have no secrets.
     """
-    found = UnmaskedOutputs({}, set(), {})
+    found = UnmaskedOutputs({}, set(), {}, [])
     for name, visible in run.messages.outputs.items():
         sealed = run.messages.sealed_outputs.get(name)
         if sealed is not None and vault is not None:
@@ -77,6 +81,7 @@ def true_outputs(
                 continue
             found.values.update(unmasked.values)
             found.secrets.update(unmasked.secrets)
+            found.credentials.extend(unmasked.credentials)
         elif sealed is not None or (may_be_masked and MASKED in visible):
             found.errors[name] = "was masked, and its true value was not stored"
         else:

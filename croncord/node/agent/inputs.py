@@ -26,7 +26,7 @@ from croncord.protocol.ports import LogKey, Runner, SecretStores, UpstreamFiles,
 from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun, cause_chain, upstream_ids
-from croncord.text.credentials import CHARACTERS_MIN
+from croncord.text.credentials import CHARACTERS_MIN, Credential
 
 FETCH_SECONDS: Final = 30.0
 """How long a run waits for an input that other nodes hold."""
@@ -52,6 +52,7 @@ class Inputs:
     secrets: dict[str, str] = field(default_factory=dict, repr=False)
     external_secrets: tuple[str, ...] = ()
     masked: tuple[str, ...] = ()
+    credentials: tuple[Credential, ...] = ()
     upstream_runs: bytes = b""
     upstream_files: Path | None = None
     given_files: Path | None = None
@@ -194,6 +195,7 @@ class InputSource:
                 f"missing inputs from {missing[:850]}. Fix the cause, then rerun the upstream step."
             )
         inputs.masked = upstream.secrets
+        inputs.credentials = upstream.credentials(run.item)
         outputs = inputs.private_environment if inputs.masked else inputs.environment
         outputs |= upstream.variables()
         if chain := cause_chain(run, self._find):

@@ -12,8 +12,9 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.credentials import credentials_in_job, credentials_in_run
 from croncord.domain.jobs.imported_lines import crontab_line
-from croncord.domain.model import Job
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -26,6 +27,7 @@ from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores,
 from croncord.state.cluster.job_users import launch_level
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
+from croncord.text.credentials import Credential
 
 LATE_SECONDS: Final = 5.0
 """A start that is later than this, e.g. after a suspend or restart, is first confirmed with the
@@ -251,6 +253,11 @@ def head_start_seconds(run: Run) -> float:
     return BURST_HEAD_START_SECONDS if is_in_burst else HEAD_START_SECONDS
 
 
+def _credentials(run: Run, spec: JobSpec, inputs: Inputs) -> tuple[Credential, ...]:
+    found = (*credentials_in_job(spec), *credentials_in_run(run), *inputs.credentials)
+    return tuple(dict.fromkeys(it for it in found if it.is_searched))
+
+
 def launch_request(level: int, run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
     """`level` comes from `launch_level`."""
     spec = job.spec
@@ -265,6 +272,7 @@ def launch_request(level: int, run: Run, job: Job, node: str, inputs: Inputs) ->
         environment=attempt_environment(run, job, node, inputs),
         private_environment=inputs.private_environment,
         masked=inputs.masked,
+        credentials=_credentials(run, spec, inputs),
         external_secrets=tuple(it for it in inputs.external_secrets if it in inputs.secrets),
         upstream_runs=inputs.upstream_runs,
         upstream_files=inputs.upstream_files,

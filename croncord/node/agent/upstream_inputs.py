@@ -5,12 +5,14 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.jobs.credentials import credentials_in_job
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.node.agent.encrypted_outputs import UnmaskedOutputs, true_outputs
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
+from croncord.text.credentials import Credential
 
 _NAMED_MAX: Final = 3
 
@@ -21,6 +23,7 @@ class UpstreamInputs:
     def __init__(
         self, state: ClusterState, spec: JobSpec, runs: Sequence[Run], vault: Vault | None
     ) -> None:
+        self._state = state
         self._spec = spec
         self._runs = runs
         self._outputs: dict[str, UnmaskedOutputs] = {}
@@ -65,6 +68,17 @@ class UpstreamInputs:
         """The substrings of the outputs that must be masked, both plain and JSON-escaped."""
         plain = {it for outputs in self._outputs.values() for it in outputs.secrets}
         return tuple(sorted(plain | {msgspec.json.encode(it).decode()[1:-1] for it in plain}))
+
+    def credentials(self, item: str) -> tuple[Credential, ...]:
+        """Return the recognized credentials that the outputs and the item pass on."""
+        found: list[Credential] = []
+        for run in self._runs:
+            outputs = self._outputs[run.id]
+            found += outputs.credentials
+            job = self._state.job_version(run.job_id, run.job_version)
+            if job and item:
+                found += (it for it in credentials_in_job(job.spec) if it.value in item)
+        return tuple(found)
 
     def variables(self) -> dict[str, str]:
         """Return the outputs as environment variables. The last run wins a name conflict."""

@@ -163,6 +163,7 @@ def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
         "not_before": request.not_before,
         "files_bytes": request.files_bytes,
         "has_secrets": request.has_secrets,
+        "credentials": request.credentials,
         "external_secrets": request.external_secrets,
         "log_texts": {name: it for name, it in texts.items() if it},
     }

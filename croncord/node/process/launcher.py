@@ -153,7 +153,7 @@ async def _start_compiled(code: IO[bytes]) -> Forker | None:
         )
         return None
     log.info(
-        "using the compiled shim (run supervisor); jobs with secrets, limits or log texts use the Python shim instead"
+        "using the compiled shim (run supervisor); jobs with secrets, credentials, limits or log texts use the Python shim instead"
     )
     return compiled
 

@@ -27,6 +27,7 @@ from croncord.node.host.shutdown_watch import ShutdownWatch
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import Kept, keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of, found_line
+from croncord.node.process.frame_mask import FrameMask, encode_frames
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
 from croncord.node.process.shim_handle import ShimHandle
@@ -58,7 +59,7 @@ class Spool:
     """The spool file of one attempt.
 
     The file stays open, so the log survives deletion of the run directory. Offsets match those in
-    the log store, which holds the same frames.
+    the log store, which holds frames of the same sizes.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -168,6 +169,7 @@ class Supervision:
         self._spool: Spool | None = None
         self._messages = MessageReader()
         self._log_end = LogEnd()
+        self._mask = FrameMask()
         self._log = LogInfo()
         self._terminated_for = ""
         self._result: bytes | None = None
@@ -349,6 +351,7 @@ class Supervision:
     ) -> tuple[Messages, dict[str, str]]:
         """Return the messages and the unmasked outputs. The shim's record overrides the log."""
         if not is_log_read:  # the store rejected the log, so reading stopped early
+            self._mask = FrameMask()
             self._messages = MessageReader()
             self._log_end = LogEnd()
             await self._replay(spool, sys.maxsize)
@@ -398,6 +401,7 @@ class Supervision:
             except OutputBehind:
                 self._messages = MessageReader()
                 self._log_end = LogEnd()
+                self._mask = FrameMask()
             else:
                 return
 
@@ -420,8 +424,9 @@ class Supervision:
             if link is not None:
                 link.ask_for_news()
             while frames := spool.read(at):
-                self._parse_frames(spool)
-                appending = functools.partial(self._logs.append, self.key, at, frames)
+                stored = self._parse_frames(spool)
+                data = frames if stored == spool.frames else encode_frames(stored)
+                appending = functools.partial(self._logs.append, self.key, at, data)
                 at = await self._with_retries(appending)
             if spool.result is not None:
                 return
@@ -440,13 +445,16 @@ class Supervision:
             at += len(frames)
             await asyncio.sleep(0)
 
-    def _parse_frames(self, spool: Spool) -> None:
-        self._log_end.feed(spool.frames)
+    def _parse_frames(self, spool: Spool) -> list[Frame]:
+        """Return the frames to store. Outputs are read before masking, for downstream runs."""
+        stored = [self._mask.masked(it) for it in spool.frames]
+        self._log_end.feed(stored)
         for frame in spool.frames:
             if frame.is_output:
                 self._messages.feed(frame.stream, frame.payload)
             elif frame.is_gap:
                 self._messages.drop_open_lines()
+        return stored
 
     async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a store call while the shim is running, and for `STORE_SECONDS` after it exits."""

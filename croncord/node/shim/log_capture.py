@@ -12,12 +12,13 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from croncord.node.shim import rundir
-from croncord.node.shim.host_masking import LogMask, host_credentials, log_mask
+from croncord.node.shim.credential_masks import LogMask, host_credentials, log_mask
 from croncord.node.shim.log_search import LogSearch
 from croncord.node.shim.order import Order, node_of
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.spool_writer import SpoolWriter
 from croncord.protocol.log_frames import STDERR, STDOUT
+from croncord.text.credentials import Credential
 
 __all__ = ["STDERR", "STDOUT", "Capture"]
 
@@ -36,6 +37,7 @@ class Capture:
         self._spool = spool
         self._order = order
         self._secrets = secrets
+        self._of_job = [Credential(*it) for it in order.get("credentials", ())]
         self._writer = SpoolWriter(spool, order)
         self._masks: dict[int, LogMask] = {}
         self._search: LogSearch | None = None
@@ -47,11 +49,12 @@ class Capture:
         self._fields: dict[str, Any] = {}
         with self._guard(self._give_up):
             of_host = host_credentials(host_variables or {})
-            self._masks = {it: log_mask(secrets, of_host) for it in (STDOUT, STDERR)}
+            credentials = [*self._of_job, *of_host]
+            self._masks = {it: log_mask(secrets, credentials) for it in (STDOUT, STDERR)}
             external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
-            self._recorder = OutputRecorder(secrets, external, of_host)
+            self._recorder = OutputRecorder(secrets, external, of_host, self._of_job)
             if texts := order.get("log_texts"):
-                self._search = LogSearch(texts, log_mask(secrets, of_host))
+                self._search = LogSearch(texts, log_mask(secrets, credentials))
 
     def go_on(self, handoff: Mapping[str, Any]) -> None:
         """Continue the log of the compiled shim."""
@@ -94,7 +97,7 @@ class Capture:
     def masked(self, message: bytes) -> bytes:
         """Return a whole message without the secrets, or nothing if that fails."""
         with self._guard(self._give_up):
-            mask = log_mask(self._secrets, ())
+            mask = log_mask(self._secrets, self._of_job)
             return mask.feed(message) + mask.end()
         return b""
 

@@ -10,7 +10,7 @@ Imported by the shim: standard library only.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from croncord.node.shim.host_masking import LogMask
+from croncord.node.shim.credential_masks import LogMask
 from croncord.text.cuts import first_character, without_open_end, without_sequences
 
 _OPEN_LINE_BYTES_MAX: Final = 4096

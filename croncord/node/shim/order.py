@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal, NotRequired, TypedDict, cast
 
 from croncord.node.shim import rundir
+from croncord.text.credentials import Search
 
 _LINE_BYTES_MAX: Final = 64 * 1024
 
@@ -30,6 +31,8 @@ class _CommonFields(TypedDict):
     processes: int | None
     files_bytes: int | None
     has_secrets: bool
+    credentials: Sequence[tuple[str, Search]]
+    """The recognized credentials to mask. A stored order can lack it."""
     external_secrets: Sequence[str]
     """Names of the secret variables that outputs must not contain."""
     log_texts: Mapping[str, Sequence[str]]

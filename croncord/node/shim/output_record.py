@@ -39,9 +39,17 @@ ITEMS_INCOMPLETE: Final = "the node could not write to its disk, so items may be
 _READ_BYTES: Final = 256 * 1024
 
 
-def unmasked_output(values: Mapping[str, str], secrets: Iterable[str] = ()) -> str:
-    """Encode unmasked names and values, with the substrings that downstream runs must mask."""
-    return json.dumps({"values": values, "secrets": sorted(secrets)}, ensure_ascii=False)
+def unmasked_output(
+    values: Mapping[str, str], secrets: Iterable[str] = (), credentials: Iterable[Credential] = ()
+) -> str:
+    """Encode unmasked names and values, with the substrings that downstream runs must mask.
+
+    Of `credentials`, only those in the values are included.
+    """
+    encoded: dict[str, object] = {"values": values, "secrets": sorted(secrets)}
+    if passed := [it for it in credentials if any(it.value in text for text in values.values())]:
+        encoded["credentials"] = passed
+    return json.dumps(encoded, ensure_ascii=False)
 
 
 class _Reader:
@@ -78,28 +86,32 @@ class OutputRecorder:
         secrets: Iterable[str] = (),
         external: Mapping[str, str] | None = None,
         of_host: Sequence[Credential] = (),
+        of_job: Sequence[Credential] = (),
     ) -> None:
         """`external` has those of the secrets, by name, that no output may contain.
 
-        The host's credentials are a guess. They change what users see, and nothing else.
+        The credentials of the host and the job are a guess. They change what users see, and nothing else.
         """
         self._external = external or {}
         self._secrets = tuple(secrets)
         self._of_host = of_host
-        self._host_mask = CredentialMask(of_host)
-        self._secret_masks = {it: Mask(self._secrets) for it in (STDOUT, STDERR) if of_host}
-        """They replace the masks of the log, which also hide the host's credentials."""
+        self._credentials = [*of_job, *of_host]
+        self._credential_mask = CredentialMask(self._credentials)
+        self._secret_masks = {
+            it: Mask(self._secrets) for it in (STDOUT, STDERR) if self._credentials
+        }
+        """They replace the masks of the log, which also hide the credentials."""
         self._raw = _Reader()
         self._masked = _Reader() if self._secrets else self._raw
         self._is_complete = True
 
     def feed_raw(self, stream: int, data: bytes) -> None:
         self._raw.feed(stream, data)
-        if self._secrets and self._of_host:
+        if self._secrets and self._credentials:
             self._masked.feed(stream, self._secret_masks[stream].feed(data))
 
     def feed_masked(self, stream: int, data: bytes) -> None:
-        if self._secrets and not self._of_host:
+        if self._secrets and not self._credentials:
             self._masked.feed(stream, data)
 
     def catch_up(self, spool: int, *, is_complete: bool) -> None:
@@ -137,14 +149,16 @@ class OutputRecorder:
             rejected |= INCOMPLETE
         has_corrections = changed or rejected or items.error
         has_results = outputs or items.values or warnings
-        # The log may have lost `::output` lines, or have the host's credentials masked in them.
-        is_log_exact = is_log_complete and not self._of_host
+        # The log may have lost `::output` lines, or have credentials masked in them.
+        is_log_exact = is_log_complete and not self._credentials
         is_needed = has_corrections or (has_results and not is_log_exact)
         if not is_needed:
             return None
         mask = Mask(self._secrets)
         unmasked = {
-            name: unmasked_output(values, _secrets_in(values, outputs[name], mask))
+            name: unmasked_output(
+                values, _secrets_in(values, outputs[name], mask), self._credentials
+            )
             for name, values in changed.items()
         }
         return {
@@ -171,7 +185,7 @@ class OutputRecorder:
         changed: dict[str, dict[str, str]] = {}
         for name, value in raw.values.items():
             visible = outputs[shown(name)] = masked.values.get(name, MASKED)
-            # Users do not see a credential of the host, but downstream runs get the real value.
+            # Users do not see a credential, but downstream runs get the real value.
             if visible != value or MASKED in self._without_credentials(visible):
                 changed.setdefault(shown(name), {})[name] = value
         rejected = {self._without_credentials(shown(name)): it for name, it in raw.rejected.items()}
@@ -192,7 +206,7 @@ class OutputRecorder:
         return any(it.search == "anywhere" and it.value in text for it in self._of_host)
 
     def _without_credentials(self, text: str) -> str:
-        return self._host_mask.masked(text) if self._of_host else text
+        return self._credential_mask.masked(text) if self._credentials else text
 
 
 def _external_secrets_in(

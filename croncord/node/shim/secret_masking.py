@@ -1,9 +1,9 @@
 """Masks secrets in logs as they are written, replacing each with `***`.
 
-It finds the literal value and the forms in which a shell prints it: unquoted, or traced by `set
--x`. It does not find values that a script transforms (Base64, a hash, a substring). Each longer
-line of a multi-line value is also masked on its own. Escape sequences within a value do not hide
-it, because every view of a log removes or renders them.
+It finds the literal value, its `encoded_forms`, and the forms in which a shell prints it: unquoted,
+or traced by `set -x`. It does not find a hash or a substring. Each longer line of a multi-line
+value is also masked on its own. Escape sequences within a value do not hide it, because every view
+of a log removes or renders them.
 
 Imported by the shim: standard library only.
 """
@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import Final
 
+from croncord.text.credential_masking import encoded_forms
 from croncord.text.credentials import CHARACTERS_MIN
 from croncord.text.cuts import ESCAPE, SEQUENCE, without_open_end, without_sequences
 
@@ -31,11 +32,15 @@ class Mask:
     A possible prefix of a secret is held back until the next chunk or the end decides it.
     """
 
-    def __init__(self, values: Iterable[str]) -> None:
-        known = {form for value in values for form in _forms(value)}
+    def __init__(self, values: Iterable[str], literals: Iterable[str] = ()) -> None:
+        """`literals` are masked only as they are."""
+        known = {form for value in values for form in _forms(value) if form}
+        known.update(it.encode(errors="surrogateescape") for it in literals)
         self._known = sorted(known, key=len, reverse=True)
-        self._pattern = re.compile(b"|".join(map(re.escape, self._known))) if known else None
-        firsts = b"".join(sorted({form[:1] for form in known}))
+        self._by_first_byte: dict[int, list[bytes]] = {}
+        for form in self._known:
+            self._by_first_byte.setdefault(form[0], []).append(form)
+        firsts = bytes(sorted(self._by_first_byte))
         self._beginning = re.compile(b"[" + re.escape(firsts) + b"]") if known else None
         self._held = b""
         self._held_raw = b""
@@ -51,16 +56,13 @@ class Mask:
 
     def find(self, text: str) -> list[str]:
         """Return the secrets that occur in a text, in the form in which they occur."""
-        if self._pattern is None:
-            return []
         data = text.encode()
-        found = self._pattern.findall(data)
-        if ESCAPE in data:
-            found += self._pattern.findall(without_sequences(data))
+        versions = [data, without_sequences(data)] if ESCAPE in data else [data]
+        found = [it[start:end] for it in versions for start, end in self._scan(it, is_last=True)[0]]
         return [form.decode(errors="replace") for form in found]
 
     def _mask(self, data: bytes, *, is_last: bool) -> bytes:
-        if self._pattern is None:
+        if not self._known:
             return data
         data = self._held + data
         if ESCAPE not in data and not self._held_raw:
@@ -105,12 +107,14 @@ class Mask:
 
     def _scan(self, data: bytes, *, is_last: bool) -> tuple[list[tuple[int, int]], int]:
         """Return the spans of the secrets, and where the data to hold back starts."""
-        assert self._pattern is not None
+        # Most data has no form at all, and `in` is many times faster than a pattern.
+        present = [re.escape(it) for it in self._known if it in data]
+        pattern = re.compile(b"|".join(present)) if present else None
         spans: list[tuple[int, int]] = []
         at = 0
         while True:
             open_at = len(data) if is_last else self._open_at(data, at)
-            found = self._pattern.search(data, at)
+            found = pattern.search(data, at) if pattern else None
             if found is None or found.start() >= open_at:
                 return spans, open_at
             spans.append(found.span())
@@ -124,7 +128,7 @@ class Mask:
             at = beginning.start()
             left = len(data) - at
             look = data[at : at + _LOOK_BYTES]
-            for form in self._known:
+            for form in self._by_first_byte[data[at]]:
                 if len(form) <= left:
                     break  # sorted longest first
                 if form.startswith(look) and form.startswith(data[at:]):
@@ -149,7 +153,9 @@ def _forms(value: str) -> list[bytes]:
     printed = [whole, whole.strip(), b" ".join(words), *long_lines]
     traced = [_escaped(form) for form in printed]
     traced.append(b" ".join(map(_traced_word, words)) if len(words) > 1 else whole)
-    return [whole, *(form for form in (*printed, *traced) if len(form) >= CHARACTERS_MIN)]
+    encoded = {*encoded_forms(value), *encoded_forms(value.strip())}
+    forms = (*printed, *traced, *(it.encode(errors="surrogateescape") for it in encoded))
+    return [whole, *(form for form in forms if len(form) >= CHARACTERS_MIN)]
 
 
 def _escaped(text: bytes) -> bytes:

@@ -8,7 +8,7 @@ from croncord.features.discovery.host.cron_daemon import CronDaemon
 from croncord.features.discovery.host.line_environment import LineEnvironment
 from croncord.features.discovery.host.line_signals import LineSignals
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.masking import CREDENTIAL_WARNING, masked
+from croncord.features.discovery.host.masking import masked
 from croncord.features.discovery.host.missed_times import line_misfire
 from croncord.features.discovery.messages import Difference
 from croncord.features.imports.crontab import Entry as CronEntry
@@ -19,7 +19,6 @@ from croncord.features.imports.crontab.hazards import (
     starts_croncord,
 )
 from croncord.features.imports.crontab.names import name_for, task_of
-from croncord.text.credentials import has_credential, is_credential
 
 _NETWORK: Final = Difference(
     kind="network",
@@ -65,10 +64,6 @@ class LineJobs:
             found.notes.append("the line can stop the host, so a missed time is not caught up")
         self._signals.add_remarks(found, line)
         found.spec = self._environment.apply(spec, found, item, line)  # last, for the digests
-        if has_credential(line.text) or any(
-            map(is_credential, line.environment, line.environment.values())
-        ):
-            found.warnings.append(CREDENTIAL_WARNING)
         if starts_croncord(line.command):
             found.differences.append(_WATCHDOG)
         elif repairs_network(line.command):

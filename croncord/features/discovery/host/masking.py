@@ -7,11 +7,6 @@ from croncord.features.discovery.messages import TEXT_MAX
 from croncord.text.credential_masking import MASK
 from croncord.text.credentials import Span, credential_spans
 
-CREDENTIAL_WARNING: Final = (
-    "the entry seems to contain a credential, which every viewer of the job can read, also in "
-    "logs that print it; notifications mask it, unless it looks like ordinary text; a secret "
-    "hides it from viewers too, but a job with secrets cannot be autonomous"
-)
 _SCANNED_MAX: Final = 2 * TEXT_MAX
 
 

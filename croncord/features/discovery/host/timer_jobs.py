@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Origin
 from croncord.features.discovery.host.machine import Found, Machine
-from croncord.features.discovery.host.masking import CREDENTIAL_WARNING
 from croncord.features.discovery.host.missed_times import timer_misfire
 from croncord.features.discovery.host.timer_entries import TimerUnits
 from croncord.features.discovery.messages import Difference
@@ -24,7 +23,6 @@ from croncord.features.imports.systemd.host import Directories, host_specifiers
 from croncord.features.imports.systemd.schedule import COUNTS_FROM_IMPORT
 from croncord.features.imports.systemd.service_job import EXECUTION_FIELDS
 from croncord.protocol.systemd_units import RESTART_MINUTES_MAX, RESTARTS_MAX, UnitState
-from croncord.text.credentials import has_credential
 
 _CRON_FILE_BYTES: Final = 65536
 
@@ -120,9 +118,6 @@ class TimerJob:
         timer = self._timer
         service = self._service
         name = service["Id"]
-        copied = units.of_service("ExecStart") + units.of_service("Environment")
-        if not self._starts_service and any(map(has_credential, copied)):
-            yield CREDENTIAL_WARNING
         if service.is_running:
             yield f"{name} is running now and is left alone; the job does not wait for it"
         if service.never_ends:

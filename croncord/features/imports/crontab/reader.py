@@ -22,7 +22,6 @@ from croncord.features.imports.crontab.lines import (
 )
 from croncord.features.imports.crontab.times import column_schedule, word_schedule
 from croncord.schedule import check_schedule, zone_info
-from croncord.text.credentials import is_credential
 from croncord.text.crontab_line import split_percent
 from croncord.text.files import NOT_UTF8
 
@@ -211,12 +210,6 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
             raise NotImported("HOME must be an absolute path")
         settings.home = value
     settings.environment[name] = value
-    if is_credential(name, value):
-        note = (
-            "this looks like a credential, and every viewer of the jobs can read it; to hide it, remove "
-            f"this line, store it with `croncord secret set {name}` and add it to the jobs' `secrets`"
-        )
-        return [note]
     if name == "TZ":
         return ["TZ sets the time zone of the command only, not of the schedule"]
     if "$" in value:

@@ -11,7 +11,6 @@ from croncord.features.imports.systemd.conditions import Conditions
 from croncord.features.imports.systemd.script import PATH, VARIABLE, Script, parse_commands
 from croncord.features.imports.systemd.units import Unit
 from croncord.features.imports.systemd.values import integer, quoted_words, seconds, size, unquote
-from croncord.text.credentials import is_credential
 
 _COMMANDS_MAX: Final = 200
 _STOP_SECONDS: Final = 90
@@ -126,8 +125,6 @@ def _environment(service: Unit, notes: list[str]) -> dict[str, str]:
             environment[name] = value
         else:
             notes.append("as in systemd, words in Environment that are not NAME=value are ignored")
-    if names := [name for name, it in environment.items() if is_credential(name, it)]:
-        notes.append(f"Environment may hold credentials; move {', '.join(names)} to secrets")
     return environment
 
 

@@ -5,6 +5,7 @@ import ssl
 
 import pytest
 
+from croncord.domain.jobs.credentials import masked_job
 from croncord.domain.jobs.validation import read_job
 from croncord.features.imports.sources import read_cronicle, read_dkron
 from tests.support.certificates import write_files
@@ -133,10 +134,6 @@ def test_certificates_are_verified_unless_the_job_says_otherwise(succeeds, tmp_p
         (dkron, {"debug": "true"}, "debug is not imported"),
         (dkron, {"headers": '["hush"]'}, "header 1 has no colon"),
         (dkron, {"headers": '["Host: a"]'}, "the header Host is not imported"),
-        (dkron, {"headers": '["Authorization: hush"]'}, "credential in the header Authorization;"),
-        (dkron, {"body": '{"password": "hush"}'}, "credential in the body;"),
-        (cronicle, {"headers": "X-Api-Key: hush"}, "credential in the header X-Api-Key;"),
-        (cronicle, {"url": f"{URL}?token=hush"}, "credential in the URL;"),
         (cronicle, {"url": f"{URL}[id]"}, "[id] becomes $CRONCORD_RUN_ID"),
         (cronicle, {"data": "a"}, "sends it only with POST"),
         (cronicle, {"timeout": 5}, "the whole request may take 5 seconds"),
@@ -147,6 +144,21 @@ def test_differences_get_a_note_without_the_credential(read, settings, note):
     remarks = " ".join(read(**settings).remarks)
     assert note in remarks
     assert "hush" not in remarks
+
+
+@pytest.mark.parametrize(
+    ("read", "settings"),
+    [
+        (dkron, {"headers": '["Authorization: hush"]'}),
+        (dkron, {"body": '{"password": "hush"}'}),
+        (cronicle, {"headers": "X-Api-Key: hush"}),
+        (cronicle, {"url": f"{URL}?token=hush"}),
+    ],
+)
+def test_a_credential_of_the_request_is_masked_for_viewers(read, settings):
+    spec = read_job(read(**settings).fields)
+    assert "hush" in spec.script
+    assert "hush" not in masked_job(spec).script
 
 
 @pytest.mark.parametrize(

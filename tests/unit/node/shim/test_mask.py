@@ -1,7 +1,11 @@
 """Secrets are taken out of output whatever pieces it comes in."""
 
+import base64
 import itertools
+import json
+import math
 import subprocess
+from urllib.parse import quote, quote_plus
 
 import pytest
 from hypothesis import example, given
@@ -134,3 +138,42 @@ def test_endless_escape_sequences_are_not_held_back():
 
 def test_colored_secret_is_found_in_an_output():
     assert Mask(["hunter2"]).find("a hun\x1b[1mter2") == ["hunter2"]
+
+
+ENCODED = 'p@ss/w"ö<rd +1?>'
+
+
+@pytest.mark.parametrize("user", ["", "a:", "ab:", "ada:"])
+@pytest.mark.parametrize("after", ["", "\n", "more"])
+@pytest.mark.parametrize("encode", [base64.b64encode, base64.urlsafe_b64encode])
+def test_base64_of_a_secret_is_masked_at_every_alignment(user, after, encode):
+    mask = Mask([ENCODED])
+    printed = encode(f"{user}{ENCODED}{after}".encode())
+    stored = b"".join(mask.feed(bytes([it])) for it in printed) + mask.end()
+    before, _, rest = stored.partition(b"***")
+    assert len(before) <= math.ceil(len(user) * 8 / 6)
+    assert len(rest.rstrip(b"=")) <= math.ceil(len(after) * 8 / 6) + 1
+
+
+def test_base64_in_wrapped_lines_is_masked():
+    secret = "".join(map(str, range(80)))
+    mask = Mask([secret])
+    assert mask.feed(base64.encodebytes(secret.encode())) + mask.end() == b"***\n***\n***\n"
+
+
+@pytest.mark.parametrize(
+    "printed",
+    [
+        quote(ENCODED),
+        quote(ENCODED, safe=""),
+        quote_plus(ENCODED),
+        "p%40ss%2fw%22%c3%b6%3crd+%2b1%3f%3e",
+        json.dumps(ENCODED)[1:-1],
+        json.dumps(ENCODED, ensure_ascii=False)[1:-1],
+        r"p@ss\/w\"\u00f6<rd +1?>",
+        r"p@ss/w\"ö\u003crd +1?\u003e",
+    ],
+)
+def test_percent_and_json_forms_of_a_secret_are_masked(printed):
+    mask = Mask([ENCODED])
+    assert mask.feed(f"a {printed} b".encode()) + mask.end() == b"a *** b"

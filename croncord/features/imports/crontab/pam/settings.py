@@ -77,8 +77,8 @@ class PamSettings:
         """Describe what is imported and what differs. Never includes values of variables."""
         imported = self.names()
         withheld = [
-            f"{name} is not imported, because it looks like a credential that every viewer of the job "
-            f"could read; store it with `croncord secret set {name}` and add it to the job's `secrets`"
+            f"{name} is not imported, because it looks like a credential; "
+            f"store it with `croncord secret set {name}` and add it to the job's `secrets`"
             for name in self.credentials
         ]
         return [*([f"imported {', '.join(imported)}"] if imported else ()), *withheld, *self.notes]

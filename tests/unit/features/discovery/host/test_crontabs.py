@@ -112,7 +112,6 @@ def test_credential_is_in_no_entry_name_or_note(host, line):
     texts = [(it.spec.name, it.notes, it.warnings) for it in inventory.drafts]
     assert inventory.entries
     assert "hunter2" not in repr((inventory.entries, inventory.gaps, texts))
-    assert all("credential" in it.warnings[0] for it in inventory.drafts)
 
 
 def test_file_name_that_is_not_utf8_is_listed(host):

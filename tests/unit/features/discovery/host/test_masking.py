@@ -2,7 +2,7 @@ import pytest
 
 from croncord.features.discovery.host.masking import masked, shown
 from croncord.features.discovery.messages import TEXT_MAX
-from croncord.text.credentials import has_credential
+from croncord.text.credentials import spans_in_command
 
 SECRET = "Zq7hunter2Wx"
 
@@ -54,7 +54,7 @@ def test_credential_is_masked(template):
     command = template.replace("§", SECRET)
     assert "hunter2" not in masked(command)
     assert masked(command).startswith(command[:3])
-    assert has_credential(command)
+    assert spans_in_command(command)
 
 
 @pytest.mark.parametrize(
@@ -79,7 +79,7 @@ def test_credential_is_masked(template):
 )
 def test_ordinary_command_is_unchanged(command):
     assert masked(command) == command
-    assert not has_credential(command)
+    assert not spans_in_command(command)
 
 
 def test_only_the_credential_is_masked():

@@ -272,10 +272,9 @@ def test_flags_have_the_meaning_of_their_cron(
     assert node.job("list-a").overlap == overlap
 
 
-def test_credential_in_a_crontab_is_imported_with_a_warning(croncord, node, tmp_path):
+def test_credential_in_a_crontab_is_imported_and_not_printed(croncord, node, tmp_path):
     (tmp_path / "list").write_text("PGPASSWORD=hunter2\n@daily a\n")
     _, out, _ = croncord("import", "cron", str(tmp_path / "list"))
-    assert "every viewer of the jobs can read it" in out
     assert "hunter2" not in out
     assert node.job("list-a").environment["PGPASSWORD"] == "hunter2"
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from croncord.node.shim.host_masking import host_credentials, log_mask
+from croncord.node.shim.credential_masks import host_credentials, log_mask
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.protocol.log_frames import STDOUT
 from croncord.text.script_outputs import PASSES_CREDENTIAL
@@ -47,7 +47,11 @@ def test_outputs_and_items_keep_their_values(secrets):
         secrets,
     )
     assert record["outputs"] == {"backup": "12", "db": "***"}
-    assert json.loads(record["unmasked"]["db"]) == {"values": {"db": "backup"}, "secrets": []}
+    assert json.loads(record["unmasked"]["db"]) == {
+        "values": {"db": "backup"},
+        "secrets": [],
+        "credentials": [["backup", "as_word"]],
+    }
     assert (record["items"], record["items_error"]) == (["part-1", "backup"], "")
     assert (record["warnings"], [*record["rejected"]]) == (("bad ***",), ["***"])
 

@@ -1,4 +1,4 @@
-"""Masks in logs the credentials among the variables that PAM gives a script.
+"""Masks in logs the recognized credentials of a job, and those among PAM's variables.
 
 Imported by the shim: standard library only.
 """
@@ -61,12 +61,12 @@ LogMask = Mask | WordMask
 
 def host_credentials(variables: Mapping[str, str]) -> list[Credential]:
     found = (it for name, value in variables.items() for it in credentials_in_variable(name, value))
-    return [it for it in found if it.search in ("anywhere", "as_word")]
+    return [it for it in found if it.is_searched]
 
 
-def log_mask(secrets: Iterable[str], of_host: Iterable[Credential]) -> LogMask:
-    known = with_spellings(of_host)
-    mask = Mask([*secrets, *(it.value for it in known if it.search == "anywhere")])
+def log_mask(secrets: Iterable[str], credentials: Iterable[Credential]) -> LogMask:
+    known = with_spellings(credentials)
+    mask = Mask(secrets, (it.value for it in known if it.search == "anywhere"))
     words = [it.value for it in known if it.search == "as_word"]
     return WordMask(mask, words) if words else mask
 

@@ -1,0 +1,178 @@
+"""The recognized credentials in a job's definition and in a run's inputs, and their masking."""
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from functools import lru_cache
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.model import JobSpec, Parameter
+from croncord.domain.runs.record import Run
+from croncord.errors import FieldError
+from croncord.text.credential_masking import CredentialMask, with_spans_masked
+from croncord.text.credentials import (
+    Credential,
+    Span,
+    credentials_in_command,
+    credentials_in_variable,
+    spans_in_command,
+    spans_in_prose,
+    spans_in_variable,
+)
+
+MASKED: Final = "***masked***"
+"""Stands for a credential in a definition. Unlike `***`, it is in no script by chance."""
+MASKED_ERROR: Final = (
+    f"contains {MASKED} in place of a credential, because it was copied by a user or token that "
+    "cannot edit the job; put the real value there, or use a secret"
+)
+_SCANNED_CHARACTERS: Final = 64 * 1024
+"""Of a script, and of all variables together, because the event loop waits for the scan."""
+_MASKED_FIELDS: Final = (
+    *("script", "description", "environment", "parameters", "container", "for_each", "origin"),
+    *("fail_on_text", "warn_on_text"),
+)
+
+_Variables = tuple[tuple[str, str], ...]
+
+
+def credentials_in_job(spec: JobSpec) -> list[Credential]:
+    variables = [*spec.environment.items(), ("", "\n".join(spec.for_each.items))]
+    for it in spec.parameters:
+        variables += [(it.name, value) for value in (it.default, *it.by_schedule.values())]
+    found = [*_in_variables(tuple(variables))]
+    arguments = shlex.join((*spec.container.command, *spec.container.args))
+    # An import can move the line's command into quotes or a here-document.
+    for command in filter(None, (spec.origin.line, arguments, spec.script)):
+        found += _in_command(command[:_SCANNED_CHARACTERS])
+    return found
+
+
+def credentials_in_run(run: Run) -> tuple[Credential, ...]:
+    return _in_variables((*run.environment.items(), ("", run.item)))
+
+
+@lru_cache(maxsize=256)
+def _in_variables(variables: _Variables) -> tuple[Credential, ...]:
+    return tuple(
+        it for name, value in _scanned(variables) for it in credentials_in_variable(name, value)
+    )
+
+
+def _scanned(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+    """Yield the variables that have a value; of too many, the shortest."""
+    room = _SCANNED_CHARACTERS
+    for name, value in sorted(variables, key=lambda it: len(it[1])):
+        room -= len(value)
+        if room < 0:
+            return
+        if value:
+            yield name, value
+
+
+@lru_cache(maxsize=4096)  # a node asks before each run
+def _in_command(command: str) -> tuple[Credential, ...]:
+    return tuple(credentials_in_command(command))
+
+
+@lru_cache(maxsize=64)
+def mask_for(credentials: tuple[Credential, ...]) -> CredentialMask:
+    return CredentialMask(credentials)
+
+
+class DefinitionMask:
+    """Masks what marks itself as a credential, and the known ones wherever else they occur."""
+
+    def __init__(self, known: Iterable[Credential], mask: str = MASKED) -> None:
+        self._known = mask_for(tuple(known))
+        self._mask = mask
+
+    def text(self, text: str, spans: Iterable[Span] = ()) -> str:
+        return with_spans_masked(text, [*spans, *self._known.known_spans(text)], self._mask)
+
+    def command(self, text: str) -> str:
+        return self.text(text, spans_in_command(text[:_SCANNED_CHARACTERS]))
+
+    def description(self, text: str) -> str:
+        """Also mask the crontab line that an import has quoted, which the job may no longer have."""
+        spans = spans_in_prose(text)
+        if text.startswith("From "):
+            spans += spans_in_command(text.partition("\n")[0])
+        return self.text(text, spans)
+
+    def value(self, name: str, value: str) -> str:
+        return self.text(value, spans_in_variable(name, value))
+
+    def variables(self, variables: Mapping[str, str]) -> dict[str, str]:
+        spans = {name: spans_in_variable(name, it) for name, it in _scanned(variables.items())}
+        return {name: self.text(it, spans.get(name, ())) for name, it in variables.items()}
+
+    def arguments(self, arguments: tuple[str, ...]) -> tuple[str, ...]:
+        """Scan the arguments together, because one can be the value of the option before it."""
+        spans = spans_in_command(" ".join(arguments)[:_SCANNED_CHARACTERS]) if arguments else []
+        masked = []
+        at = 0
+        for it in arguments:
+            end = at + len(it)
+            own = [(max(a, at) - at, min(b, end) - at) for a, b in spans if a < end and b > at]
+            masked.append(self.text(it, own))
+            at = end + 1
+        return tuple(masked)
+
+    def parameter(self, parameter: Parameter) -> Parameter:
+        name = parameter.name
+        return replace(
+            parameter,
+            title=self.description(parameter.title),
+            default=self.value(name, parameter.default),
+            choices=tuple(self.value(name, it) for it in parameter.choices),
+            by_schedule={key: self.value(name, it) for key, it in parameter.by_schedule.items()},
+        )
+
+
+def masked_job(spec: JobSpec) -> JobSpec:
+    """Return the definition as users see it who cannot edit it; the same object if that is equal."""
+    known = credentials_in_job(spec)
+    if not known and not spec.parameters and not spec.description:
+        return spec
+    mask = DefinitionMask(known)
+    shown = replace(
+        spec,
+        description=mask.description(spec.description),
+        parameters=tuple(map(mask.parameter, spec.parameters)),
+    )
+    if known:
+        container = spec.container
+        shown = replace(
+            shown,
+            script=mask.command(spec.script),
+            environment=mask.variables(spec.environment),
+            container=replace(
+                container,
+                command=mask.arguments(container.command),
+                args=mask.arguments(container.args),
+            ),
+            for_each=replace(
+                spec.for_each, items=tuple(mask.value("", it) for it in spec.for_each.items)
+            ),
+            origin=replace(spec.origin, line=mask.command(spec.origin.line)),
+            fail_on_text=tuple(map(mask.text, spec.fail_on_text)),
+            warn_on_text=tuple(map(mask.text, spec.warn_on_text)),
+        )
+    if shown == spec:
+        return spec
+    # With the digests of the fields, a password could be guessed offline.
+    return replace(shown, origin=replace(shown.origin, imported={}))
+
+
+def masked_field_errors(fields: Mapping[str, object], stored: JobSpec | None) -> list[FieldError]:
+    """Return an error for each field that is a masked copy, unless the job has that text already."""
+    masked = [it for it in _MASKED_FIELDS if MASKED in str(fields.get(it))]
+    new = (it for it in masked if stored is None or MASKED not in str(getattr(stored, it)))
+    return [FieldError(it, MASKED_ERROR) for it in new]
+
+
+def masked_value_errors(values: Mapping[str, str]) -> list[FieldError]:
+    """Return an error for each of a run's values that is a masked copy."""
+    return [FieldError(f"parameters.{it}", MASKED_ERROR) for it in values if MASKED in values[it]]
