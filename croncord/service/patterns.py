@@ -6,10 +6,11 @@ Both compiling and matching can take minutes, and `re` holds the interpreter loc
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from croncord.domain.jobs.credentials import masked_field_errors
 from croncord.domain.jobs.parameters import not_a_pattern
 from croncord.domain.jobs.validation import check_consistency, read_job_fields
 from croncord.domain.model import JobSpec, Parameter
-from croncord.errors import FieldError, NotReady
+from croncord.errors import FieldError, Invalid, NotReady
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.text.regex_process import run_tasks
@@ -31,7 +32,12 @@ class PatternChecker:
     async def read_job(
         self, caller: Caller, fields: Mapping[str, Any], stored: JobSpec | None = None
     ) -> JobSpec:
-        """Return what `croncord.domain.jobs.validation.read_job` does. Raises Invalid."""
+        """Return what `croncord.domain.jobs.validation.read_job` does. Raises Invalid.
+
+        Every definition that a user or a source submits is read here, so a masked copy ends here.
+        """
+        if errors := masked_field_errors(fields, stored):
+            raise Invalid(errors)
         spec = read_job_fields(fields)
         await self.check_job(caller, spec, stored)
         return spec

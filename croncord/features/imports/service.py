@@ -201,7 +201,7 @@ class ImportService:
         is_job_file = kind in {"toml", "json"}
         reports = self._state_client.node_reports()
         async for item in paced(items):
-            self._complete(item, request)
+            self._complete(caller, item, request)
             self._check_nodes(caller, item, reports, is_job_file=is_job_file)
         if previewed is not None:
             _require_as_previewed(items, request.jobs or (), previewed)
@@ -228,7 +228,7 @@ class ImportService:
         found = list(JobWarnings(state, caller, now, reports).about_nodes(spec, None))
         item.cannot_run = found if is_job_file else node_notes(spec.target, where.matching, found)
 
-    def _complete(self, item: ImportedJob, request: ImportWish) -> None:
+    def _complete(self, caller: Caller, item: ImportedJob, request: ImportWish) -> None:
         """Add the request's tags and labels to a new job, and restore a preserved script."""
         if item.spec is None or item.change == "unchanged":
             return
@@ -236,8 +236,10 @@ class ImportService:
             target = replace(item.spec.target, labels=item.spec.target.labels | request.labels)
             item.spec = replace(item.spec, tags=(*item.spec.tags, *request.tags), target=target)
         if "script" in item.kept:
-            job = self._state_client.state.job_named(item.name)
-            item.spec = replace(item.spec, script=job.spec.script if job else "")
+            state = self._state_client.state
+            job = state.job_named(item.name)
+            script = redact_job(state, caller, job).spec.script if job else ""
+            item.spec = replace(item.spec, script=script)
 
     async def _plan_and_apply(
         self,

@@ -32,7 +32,6 @@ from croncord.operations.runs import KillBody, RunKill, RunsQuery, RunView
 from croncord.operations.timeline import PreviewQuery
 from croncord.service.jobs.why import WhyService
 from croncord.service.problems.service import ProblemService
-from croncord.service.runs.views import with_outcome
 from croncord.text.ansi import plain_text, readable
 from croncord.web.api.endpoint import Call, I
 from croncord.web.api.jobs import preview_of
@@ -367,7 +366,9 @@ def _run_row(run: RunView) -> Json:
 
 
 def _run_details(call: Call[Any], run: RunView) -> Json:
-    outcome = with_outcome(run, call.services.flows.group(run.id)).outcome
+    outcome = call.services.runs.with_outcome(
+        call.caller, run, call.services.flows.group(run.id)
+    ).outcome
     attempts = [
         pick(it, "number node state reason exit_code signal image_digest")
         | ({"untrusted_error": it.error} if it.error else {})

@@ -78,6 +78,8 @@ class Caller:
     """The request saves jobs as their hosts define them, which is no review of their edits."""
     is_at_level_7: bool = field(default=False, compare=False)
     """The cluster lacks `Rule.JOB_USERS`."""
+    only_plans: bool = False
+    """The scope `edit` is lent to it for a dry run."""
 
     def overriding(self, reason: str) -> "Caller":
         """Return the caller with a request's override reason, which may be empty. Raises Invalid."""
@@ -191,7 +193,9 @@ class Caller:
 
     def for_dry_run(self) -> "Caller":
         """Return the caller whose edits a dry run checks: the scope `plan` counts as `edit`."""
-        return replace(self, scopes=(*self.scopes, "edit")) if "plan" in self.scopes else self
+        if "plan" not in self.scopes or self._is_in_scope("edit"):
+            return self
+        return replace(self, scopes=(*self.scopes, "edit"), only_plans=True)
 
     def user_right(self, spec: JobSpec, *, on_any_node: bool = False) -> UserRight:
         """Return the caller's right to this job's Unix user on its target nodes."""

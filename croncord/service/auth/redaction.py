@@ -1,4 +1,7 @@
-"""Redaction of jobs that a limited caller cannot see from jobs, runs and error messages."""
+"""Redaction of what a caller cannot see from jobs, runs and error messages.
+
+That is other teams' jobs, and the recognized credentials of a job that the caller cannot edit.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -7,6 +10,7 @@ from typing import TypeVar
 
 import msgspec
 
+from croncord.domain.jobs.credentials import masked_job
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Dependency, Job, JobSpec, WaitCondition, join_names
 from croncord.domain.runs.lifecycle import Reason
@@ -16,7 +20,8 @@ from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees, sees_all, sees_job_id
+from croncord.service.auth.visibility import sees, sees_all, sees_credentials, sees_job_id, tags_of
+from croncord.service.problems.masking import masked_run
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import circle
 from croncord.state.workflows.upstream_runs import upstream_ids
@@ -31,6 +36,20 @@ _RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
 
 
 def redact_job(state: ClusterState, caller: Caller, job: Job) -> Job:
+    """Return a job, or one of its versions, as the caller may see it."""
+    seen = without_hidden_upstream(state, caller, job)
+    if not is_masked_for(state, caller, job):
+        return seen
+    spec = masked_job(seen.spec)
+    return seen if spec is seen.spec else msgspec.structs.replace(seen, spec=spec)
+
+
+def is_masked_for(state: ClusterState, caller: Caller, job: Job) -> bool:
+    """Whether the caller gets the job without its credentials. Today's tags decide for all versions."""
+    return not sees_credentials(caller, state.jobs.get(job.id, job).spec.tags)
+
+
+def without_hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> Job:
     """Return the job without its dependencies on jobs that the caller cannot see.
 
     An old version may name a deleted job, which is hidden too because its tags are unknown.
@@ -93,6 +112,22 @@ def _redact_condition(state: ClusterState, caller: Caller, condition: Condition)
 
 
 def redact_run(state: ClusterState, run_history: RunHistory, caller: Caller, run: Run) -> Run:
+    """Return a run as the caller may see it."""
+    seen = without_hidden_runs(state, run_history, caller, run)
+    if sees_credentials(caller, tags_of(state, run.job_id)):
+        return seen
+    # The credentials of hidden upstream runs are masked too.
+    shown = masked_run(
+        state,
+        run_history.get,
+        msgspec.structs.replace(seen, upstream=run.upstream, joined=run.joined),
+    )
+    return msgspec.structs.replace(shown, upstream=seen.upstream, joined=seen.joined)
+
+
+def without_hidden_runs(
+    state: ClusterState, run_history: RunHistory, caller: Caller, run: Run
+) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
     if sees_all(caller):
         return run

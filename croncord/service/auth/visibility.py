@@ -16,8 +16,15 @@ def tags_for_visibility(caller: Caller) -> tuple[str, ...]:
 
 
 def visibility_key(caller: Caller) -> Hashable:
-    """Return a cache key that only callers who see the same jobs share."""
-    return caller.granted_tags
+    """Return a cache key that only callers who see the same jobs and credentials share."""
+    editing = (it.tags for it in caller.grants if it.role == "operator")
+    has_some = not caller.only_plans and caller.may_some_job("edit")
+    return caller.granted_tags, has_some and tuple(editing)
+
+
+def sees_credentials(caller: Caller, tags: Collection[str]) -> bool:
+    """Whether the recognized credentials of a job with these tags are shown: only to its editors."""
+    return not caller.only_plans and caller.may_job("edit", tags)
 
 
 def sees_tags(caller: Caller, tags: Collection[str]) -> bool:

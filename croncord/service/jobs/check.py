@@ -28,7 +28,7 @@ from croncord.service.adoption_status import adoption_as_seen
 from croncord.service.alert_routing import event_warnings, inherited_as_seen
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
-from croncord.service.auth.redaction import deletion_blockers, redact_job
+from croncord.service.auth.redaction import deletion_blockers, redact_job, without_hidden_upstream
 from croncord.service.auth.variable_permissions import may_set_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import turned_off_warnings
@@ -134,7 +134,10 @@ class JobCheck:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
-        return job is not None and redact_job(state, caller, job).spec.after != job.spec.after
+        return (
+            job is not None
+            and without_hidden_upstream(state, caller, job).spec.after != job.spec.after
+        )
 
     def has_downstream(self, caller: Caller, name: str) -> bool:
         """Whether a job that the caller can see depends on this one. Reads the local state."""

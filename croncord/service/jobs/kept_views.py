@@ -4,13 +4,16 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from croncord.clock.pacing import checkpoint
+from msgspec.structs import replace
+
+from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.jobs.credentials import masked_job
 from croncord.domain.model import Job
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_job
-from croncord.service.auth.visibility import sees_all
+from croncord.service.auth.redaction import is_masked_for, without_hidden_upstream
+from croncord.service.auth.visibility import sees_all, sees_credentials
 from croncord.service.cache import Cache, size_of
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
@@ -48,23 +51,37 @@ class KeptViews:
             await checkpoint()
             views += self._batch(state, caller, jobs[start : start + _BATCH])
         if scripts:
-            return [with_script(view, job.spec) for view, job in zip(views, jobs, strict=True)]
+            seen = [self._seen(state, caller, job) async for job in paced(jobs)]
+            return [with_script(view, job.spec) for view, job in zip(views, seen, strict=True)]
         return views
+
+    def _seen(self, state: ClusterState, caller: Caller, job: Job) -> Job:
+        """Return what `redact_job` does, and search a definition for credentials only once."""
+        if is_masked_for(state, caller, job):
+            key = ("masked job", job.id)
+            spec = self._cache.get(
+                key,
+                job.spec,
+                partial(masked_job, job.spec),
+                lambda it: 0 if it is job.spec else size_of(it),
+            )
+            job = job if spec == job.spec else replace(job, spec=spec)
+        return without_hidden_upstream(state, caller, job)
 
     def _batch(self, state: ClusterState, caller: Caller, jobs: Sequence[Job]) -> list[JobAnswer]:
         """Skip the calls that most jobs do not need: they would be most of a long list's cost."""
-        is_limited = not sees_all(caller)
+        is_redacted = not (sees_all(caller) and sees_credentials(caller, ()))
         managed_jobs = MANAGED_JOBS.of(state)
         pauses = PAUSE_DETAILS.of(state)
         mutes = MUTES.of(state)
         views = []
         for job in jobs:
-            seen = redact_job(state, caller, job) if is_limited else job
+            seen = self._seen(state, caller, job) if is_redacted else job
             next_run = self._open_ticks.next(state, job)
             is_managed = job.id in managed_jobs
             managed = managed_by(state, caller, job, with_diff=False) if is_managed else None
             failures = unacknowledged_count(state, job)
-            key = ("job", job.id)
+            key = ("job", job.id, seen is job)
             quiet = pauses.get(job.id), mutes.get(job.id)
             problems = self._problems.of_job(job.id)
             due: object = next_run
@@ -76,7 +93,12 @@ class KeptViews:
             if view is None:
                 definition = self.definition(seen)
                 view = job_view(
-                    job, definition, state, next_run=next_run, managed_by=managed, problems=problems
+                    seen,
+                    definition,
+                    state,
+                    next_run=next_run,
+                    managed_by=managed,
+                    problems=problems,
                 )
                 self._cache.put(key, stamp, view, _VIEW_BYTES)
             views.append(view)

@@ -114,7 +114,7 @@ class JobListing:
         self, state: ClusterState, caller: Caller, query: ops.JobsQuery, search: Hashable
     ) -> frozenset[str] | None:
         """Return the IDs of the visible jobs that match, whatever their state; None for all jobs."""
-        wanted = filter_of(state, query)
+        wanted = filter_of(state, caller, query)
         select = partial(self._with_tags_and_sources, state, caller, query)
         if wanted.is_empty:
             return select()

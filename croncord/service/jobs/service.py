@@ -376,11 +376,12 @@ class JobService:
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> JobAnswer:
         next_run = self._open_ticks.next(state, job)
         where = placement(state, self._state_client.node_reports(), job.spec, job)
-        definition = with_script(self._views.definition(redact_job(state, caller, job)), job.spec)
+        seen = redact_job(state, caller, job)
+        definition = with_script(self._views.definition(seen), seen.spec)
         managed = managed_by(state, caller, job, with_diff=True)
         problems = self._state_client.problems.of_job(state, job, self._state_client.now())
         return job_view(
-            job,
+            seen,
             definition,
             state,
             next_run=next_run,

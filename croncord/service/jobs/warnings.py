@@ -33,7 +33,7 @@ from croncord.schedule.explain import explain_all
 from croncord.scheduler.admission import Admission
 from croncord.service.alert_routing import event_warnings
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_job
+from croncord.service.auth.redaction import without_hidden_upstream
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import turned_off_warnings
 from croncord.service.autonomous.nodes import (
@@ -302,7 +302,7 @@ class JobWarnings:
         return await dates.of(upstream)
 
     def _waiting_runs(self, spec: JobSpec, old: Job) -> Iterator[str]:
-        is_edited = spec != redact_job(self._state, self._caller, old).spec
+        is_edited = spec != without_hidden_upstream(self._state, self._caller, old).spec
         waiting = (
             run
             for run in self._state.runs_of_job(old.id)

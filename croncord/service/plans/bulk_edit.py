@@ -27,7 +27,7 @@ from croncord.operations.jobs import FieldChange
 from croncord.service import Services
 from croncord.service.alert_routing import inherited_as_seen
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_job
+from croncord.service.auth.redaction import without_hidden_upstream
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.check import REJECTIONS
@@ -112,7 +112,9 @@ class BulkEditService:
         )
         async for step in paced(steps):
             if step.old and (warnings := items[step.name].warnings):
-                known = await current.of(redact_job(client.state, caller, step.old).spec, step.old)
+                known = await current.of(
+                    without_hidden_upstream(client.state, caller, step.old).spec, step.old
+                )
                 results[step].warnings.extend(it for it in warnings if it not in known)
 
     async def _save(

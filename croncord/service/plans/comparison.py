@@ -17,7 +17,7 @@ from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Inva
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, Location, PlanError
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_job, with_hidden_upstream
+from croncord.service.auth.redaction import with_hidden_upstream, without_hidden_upstream
 from croncord.service.auth.visibility import sees
 from croncord.service.autonomous.definitions import as_saved
 from croncord.service.jobs import pauses
@@ -165,7 +165,7 @@ class Comparison:
         return job.name in self._defined or job.name in self._renamed
 
     def visible_spec(self, job: Job) -> JobSpec:
-        return redact_job(self.state, self.caller, job).spec
+        return without_hidden_upstream(self.state, self.caller, job).spec
 
     def is_unchanged(self, spec: JobSpec, old: Job) -> bool:
         visible = self.visible_spec(old)

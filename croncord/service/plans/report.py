@@ -3,10 +3,12 @@
 from typing import Final
 
 from croncord.clock.pacing import paced
-from croncord.domain.model import JobSpec, join_names
+from croncord.domain.jobs.credentials import masked_job
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.jobfiles.plan import spec_differences, work_of
 from croncord.operations.job_plans import FieldDifference, Plan, PlannedChange
 from croncord.service.adoption_status import deletion_warnings
+from croncord.service.auth.redaction import is_masked_for
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import seen_jobs
@@ -52,12 +54,12 @@ class PlanReport:
         script_diff = ""
         runs = None
         if spec and step.change in ("create", "update"):
-            before = self._comparison.visible_spec(old) if old else None
-            differences = [FieldDifference.of(it) for it in spec_differences(before, spec)]
+            before, after = self._shown(old, spec)
+            differences = [FieldDifference.of(it) for it in spec_differences(before, after)]
             if end := self._comparison.removed_pause_end(step):
                 was = f"until {iso_utc(end)}"
                 differences.append(FieldDifference(field="paused", before=was, after=True))
-            script_diff = self._script_diff(before, spec) if self._forecast else ""
+            script_diff = self._script_diff(before, after) if self._forecast else ""
         if self._forecast and step.change in ("create", "update", "delete"):
             runs = await self._forecast.changes(old, spec)
         warnings = await self._warnings.of(spec, old, ignored_fields) if spec else []
@@ -75,6 +77,18 @@ class PlanReport:
             warnings=step.warnings + warnings + self._rename_warnings(step),
             schedule_summary=await self._warnings.changed_schedule(spec, old) if spec else None,
         )
+
+    def _shown(self, old: Job | None, spec: JobSpec) -> tuple[JobSpec | None, JobSpec]:
+        """Return both sides of a change. A source's plan is stored for others to read."""
+        comparison = self._comparison
+        caller = comparison.caller
+        before = comparison.visible_spec(old) if old else None
+        if not caller.source_name and not (old and is_masked_for(comparison.state, caller, old)):
+            return before, spec
+        after = masked_job(spec)
+        if before is None:
+            return None, after
+        return masked_job(before), after
 
     def _script_diff(self, before: JobSpec | None, after: JobSpec) -> str:
         if before and before.script == after.script:

@@ -19,7 +19,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_run
+from croncord.service.auth.redaction import without_hidden_runs
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.changed_keys import ChangedKeys
 from croncord.service.state_client import StateClient
@@ -199,7 +199,9 @@ class FailureIndex:
             return failure
         if (run := self._record(entry.id)) is None:
             return failure._replace(cause_id=unknown_cause(failure.job.id, entry.state).id)
-        return failure._replace(cause_id=cause_of(redact_run(state, self._history, caller, run)).id)
+        return failure._replace(
+            cause_id=cause_of(without_hidden_runs(state, self._history, caller, run)).id
+        )
 
     def _put(self, job_id: str, new: _OfJob) -> None:
         if new == self._by_job.get(job_id, _NOTHING):

@@ -1,22 +1,27 @@
 """Masks a job's credentials in what its runs contribute to problems and notifications.
 
-Records and logs keep the text as it was printed. Masking it when it is read covers every
-stored run, and changes nothing in the replicated state.
+A node masks a log as it is written, but a record also has the run's inputs, and a stored one can
+have text as it was printed. Masking on reading covers these, and changes nothing in the state.
 
 The values come from the version of the job that the run used. If that is no longer kept, as after
 20 edits or a purge, the run's error line and log excerpt are omitted. Only its host knows a
 credential from /etc/environment, so after an upstream run has passed one on, the items, errors and
-excerpts of the downstream runs are withheld. Of too many variables, the shortest are examined.
+excerpts of the downstream runs are withheld.
 """
 
-import shlex
-from collections.abc import Iterable, Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.jobs.credentials import (
+    DefinitionMask,
+    credentials_in_job,
+    credentials_in_run,
+    mask_for,
+)
+from croncord.domain.jobs.failures import OpenFailure
+from croncord.domain.model import Job
 from croncord.domain.notifications.late_results import as_notification
 from croncord.domain.notifications.model import LateResult, Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK
@@ -25,12 +30,9 @@ from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun, upstream_ids
 from croncord.text.ansi import readable
-from croncord.text.credential_masking import CredentialMask
-from croncord.text.credentials import Credential, credentials_in_command, credentials_in_variable
+from croncord.text.credentials import Credential
 from croncord.text.script_outputs import PASSES_CREDENTIAL
 
-_SCANNED_CHARACTERS: Final = 64 * 1024
-"""Of a script, and of all variables together, because the event loop waits for the scan."""
 _CUT_FROM: Final = 500
 """No shorter excerpt or detail has been cut to a limit."""
 _WITHHELD: Final = "(withheld, because an upstream run has passed on a credential of its host)"
@@ -45,8 +47,8 @@ class JobMask:
         """With `withholds`, the run was also given a credential whose value is not known here."""
         found = [*given]
         for it in reversed(versions):
-            found += _in_spec(it.spec)
-        self._mask = CredentialMask(dict.fromkeys(found))
+            found += credentials_in_job(it.spec)
+        self._mask = mask_for(tuple(dict.fromkeys(found)))
         self._is_known = bool(versions)
         self._withholds = withholds
 
@@ -81,19 +83,89 @@ class JobMask:
         return ", ".join(self.text(it, is_end_cut="=" in it) for it in text.split(", "))
 
 
-def mask_of_run(state: ClusterState, record_of: FindRun, run: Run) -> JobMask:
-    """Upstream runs count too, because they pass on outputs, items and their errors."""
+def given_credentials(
+    state: ClusterState, record_of: FindRun, run: Run
+) -> tuple[list[Credential], bool]:
+    """Return the credentials in a run's inputs, and whether it was also given an unknown one.
+
+    Upstream runs count too, because they pass on outputs, items and their errors.
+    """
     found = (state.run(it) or record_of(it) for it in upstream_ids(run))
     upstream = [it for it in found if it is not None]
-    given = [*_in_variables(tuple(run.environment.items()))]
+    given = [*credentials_in_run(run)]
     for key in dict.fromkeys((it.job_id, it.job_version) for it in upstream):
         if version := state.job_version(*key):
-            given += _in_spec(version.spec)
+            given += credentials_in_job(version.spec)
     withholds = any(PASSES_CREDENTIAL in it.messages.warnings for it in upstream)
     if withholds and run.item:
         given.append(Credential(run.item, "anywhere"))
+    return given, withholds
+
+
+def mask_of_run(state: ClusterState, record_of: FindRun, run: Run) -> JobMask:
+    given, withholds = given_credentials(state, record_of, run)
     own = state.job_version(run.job_id, run.job_version)
     return JobMask([own] if own else [], given, withholds=withholds)
+
+
+def _credentials_of(state: ClusterState, record_of: FindRun, run: Run) -> list[Credential]:
+    given, _ = given_credentials(state, record_of, run)
+    own = state.job_version(run.job_id, run.job_version)
+    versions = [own] if own else state.versions.get(run.job_id, ())
+    return given + [it for job in versions for it in credentials_in_job(job.spec)]
+
+
+def masked_items(state: ClusterState, record_of: FindRun, group: Sequence[Run]) -> dict[str, str]:
+    """Return the masked form of each item of a run group; nothing if none has a credential."""
+    runs = [it for it in group if it.item]
+    if not runs:
+        return {}
+    mask = DefinitionMask(_credentials_of(state, record_of, runs[0]))
+    together = "\n".join(it.item for it in runs)  # one scan is faster than a thousand
+    if mask.value("", together) == together:
+        return {}
+    return {it.item: mask.value("", it.item) for it in runs}
+
+
+def masked_run(state: ClusterState, record_of: FindRun, run: Run) -> Run:
+    """Return a record as users see it who cannot edit the job."""
+    known = _credentials_of(state, record_of, run)
+    mask = JobMask((), known)
+    inputs = DefinitionMask(known)
+
+    def text(printed: str) -> str:
+        return printed and mask.text(printed, is_start_cut=len(printed) >= _CUT_FROM)
+
+    attempts = (
+        replace(it, details=replace(it.details, error=text(it.details.error)))
+        for it in run.attempts
+    )
+    messages = replace(
+        run.messages,
+        outputs=inputs.variables(run.messages.outputs),
+        notices=tuple(map(text, run.messages.notices)),
+        warnings=tuple(map(text, run.messages.warnings)),
+    )
+    return replace(
+        run,
+        # With the digest and the masked script, a password could be guessed offline.
+        script_sha256="" if known else run.script_sha256,
+        environment=inputs.variables(run.environment),
+        item=run.item and inputs.value("", run.item),
+        messages=messages,
+        attempts=tuple(attempts),
+        excerpt=text(run.excerpt),
+        error=text(run.error),
+        detail=run.detail and mask.detail(run.detail),
+    )
+
+
+def masked_work(state: ClusterState, record_of: FindRun, failure: OpenFailure) -> str:
+    if not failure.work.text:
+        return ""
+    run = state.run(failure.run.id) or record_of(failure.run.id)
+    mask = mask_of_run(state, record_of, run) if run else mask_of_job(state, failure.job_id)
+    return mask.work(failure.work.text)
 
 
 def masked_cause(mask: JobMask, run: Run) -> Cause:
@@ -155,28 +227,3 @@ def _masked_change(state: ClusterState, change: ProblemChange) -> ProblemChange:
 def mask_of_job(state: ClusterState, job_id: str) -> JobMask:
     """For text of an unknown run, which any retained version may have printed."""
     return JobMask(state.versions.get(job_id, ()))
-
-
-def _in_spec(spec: JobSpec) -> Iterator[Credential]:
-    yield from _in_variables((*spec.environment.items(), *spec.default_parameter_values().items()))
-    arguments = shlex.join((*spec.container.command, *spec.container.args))
-    # An import can move the line's command into quotes or a here-document.
-    for command in filter(None, (spec.origin.line, arguments, spec.script)):
-        yield from _in_command(command[:_SCANNED_CHARACTERS])
-
-
-@lru_cache(maxsize=64)
-def _in_variables(variables: tuple[tuple[str, str], ...]) -> tuple[Credential, ...]:
-    found: list[Credential] = []
-    room = _SCANNED_CHARACTERS
-    for name, value in sorted(variables, key=lambda it: len(it[1])):
-        room -= len(value)
-        if room < 0:
-            break
-        found += credentials_in_variable(name, value)
-    return tuple(found)
-
-
-@lru_cache(maxsize=64)
-def _in_command(command: str) -> tuple[Credential, ...]:
-    return tuple(credentials_in_command(command))

@@ -6,7 +6,7 @@ from croncord.errors import Conflict, Forbidden
 from croncord.operations.runs import APPROVE_RUN, REJECT_RUN, RunRef, RunRejection, RunView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_wait
+from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.implements import implements
 from croncord.service.runs.views import run_view
@@ -20,6 +20,7 @@ class ApprovalService:
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
         self._runs = services.runs
+        self._run_history = services.run_history
 
     def waiting(self, caller: Caller) -> list[RunView]:
         """Return the runs that await approval, oldest first. Reads the local state."""
@@ -30,7 +31,7 @@ class ApprovalService:
             if run.awaits_approval and sees_job_id(state, caller, run.job_id)
         ]
         return [
-            run_view(redact_wait(state, caller, run))
+            run_view(redact_run(state, self._run_history, caller, run))
             for run in sorted(found, key=lambda run: run.id)
         ]
 

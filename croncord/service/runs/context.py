@@ -18,7 +18,7 @@ from croncord.operations.run_context import (
 from croncord.operations.runs import RunRead
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
-from croncord.service.auth.redaction import redact_job
+from croncord.service.auth.redaction import without_hidden_upstream
 from croncord.service.implements import implements
 from croncord.service.runs.neighbors import Neighbors, earliest
 from croncord.state.state import ClusterState
@@ -94,7 +94,7 @@ def _changes(state: ClusterState, caller: Caller, run: Run, version: int) -> Def
     kept = {job.version: job for job in state.versions.get(run.job_id, ())}
     fields = None
     if older in kept and newer in kept:
-        old, new = (redact_job(state, caller, kept[it]).spec for it in (older, newer))
+        old, new = (without_hidden_upstream(state, caller, kept[it]).spec for it in (older, newer))
         fields = [it for it in old.__struct_fields__ if getattr(old, it) != getattr(new, it)]
     authors = (job.updated_by for job in kept.values() if older < job.version <= newer)
     return DefinitionChanges(from_version=version, fields=fields, by=list(dict.fromkeys(authors)))

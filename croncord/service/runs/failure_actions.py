@@ -18,6 +18,7 @@ from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.service.problems.failure_index import CurrentFailure
+from croncord.service.problems.masking import masked_work
 from croncord.service.runs.reruns import has_lost_its_node
 from croncord.service.state_client import has_caller_left
 from croncord.state.cluster.feature_level import NeedsUpgrade
@@ -38,6 +39,7 @@ class FailureActions:
         self._state_client = services.state_client
         self._failures = services.failures
         self._reruns = services.reruns
+        self._run_history = services.run_history
 
     @implements(ops.ACKNOWLEDGE_FAILURES)
     async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
@@ -115,7 +117,9 @@ class FailureActions:
                 with handling_repetition():
                     results.append(await action(caller, failure))
             except CronCordError as error:
-                results.append(_result(failure, error=f"{error.message}. {error.hint}".strip()))
+                results.append(
+                    self._result(failure, error=f"{error.message}. {error.hint}".strip())
+                )
                 if isinstance(error, NoLeader | OutcomeUnknown | NeedsUpgrade):
                     if not changes:
                         raise
@@ -169,7 +173,7 @@ class FailureActions:
         )
         state = self._state_client.state
         stored = state.failures.of_run(failure.run.id)
-        return _result(
+        return self._result(
             failure,
             is_given_up=stored is not None and is_given_up(stored),
         )
@@ -185,7 +189,7 @@ class FailureActions:
         """Rerun a failure, unless this request has already continued its run group."""
         group = failure.entry.group
         if (first := continued.get(group)) is not None:
-            return _result(failure, rerun=first.rerun, awaits_approval=first.awaits_approval)
+            return self._result(failure, rerun=first.rerun, awaits_approval=first.awaits_approval)
         result = await self._rerun(caller, failure, is_by_id=is_by_id)
         if group and not result.error:
             continued[group] = result
@@ -200,27 +204,27 @@ class FailureActions:
             error = "a rerun is already queued or running."
             if state.open_runs[active].is_waiting:
                 error += f" It waits for a job or file; see `croncord run show {active}`."
-            return _result(failure, rerun=active, error=error)
+            return self._result(failure, rerun=active, error=error)
         if not is_still_open(state, failure.run.id):
-            return _result(failure, error="the job has run again in the meantime.")
+            return self._result(failure, error="the job has run again in the meantime.")
         if obstacle := self._failures.cannot_rerun(failure.entry, is_by_id=is_by_id):
-            return _result(failure, error=obstacle)
+            return self._result(failure, error=obstacle)
         last = self._reruns.last_try(failure.run.id)
         if last.variant == "nothing_after_failure":
             error = (
                 "its rerun found nothing to do. Acknowledge the failure if the work is done, or "
                 f"restore the input and run `croncord run rerun {last.id}`."
             )
-            return _result(failure, rerun=last.id, error=error)
+            return self._result(failure, rerun=last.id, error=error)
         run = await self._repeat(caller, failure, last)
         if run.state not in OPEN_STATES:
             why = f": {run.reason.replace('_', ' ')}" if run.reason else ""
             error = f"the rerun has already ended as {run.state.replace('_', ' ')}{why}."
-            return _result(failure, rerun=run.id, error=error)
+            return self._result(failure, rerun=run.id, error=error)
         queued = self._state_client.state.open_runs.get(run.id)
         awaits_approval = queued is not None and queued.awaits_approval
         is_unreported = failure.run.reason == "unreported" or may_be_reported(state, failure.entry)
-        return _result(
+        return self._result(
             failure, rerun=run.id, awaits_approval=awaits_approval, is_unreported=is_unreported
         )
 
@@ -241,6 +245,16 @@ class FailureActions:
         except NotFound:  # retention has deleted its killed retry, but keeps failures for longer
             return await self._reruns.rerun(caller, last.id)
 
+    def _result(self, failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
+        run = failure.run
+        return ops.FailureResult(
+            run=run.id,
+            job=failure.job.name,
+            node=run.target,
+            work=masked_work(self._state_client.state, self._run_history.get, failure.entry),
+            **fields,
+        )
+
 
 def _is_owed(wanted: ops.FailureSelection, failure: CurrentFailure) -> bool:
     """Include an acknowledged repeat for a job or run: a workflow may wait for its work."""
@@ -252,14 +266,3 @@ def _is_owed(wanted: ops.FailureSelection, failure: CurrentFailure) -> bool:
 def _reject_note(wanted: ops.FailureSelection) -> None:
     if wanted.note:
         raise Invalid([FieldError("note", "is allowed only when you acknowledge a failure")])
-
-
-def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
-    run = failure.run
-    return ops.FailureResult(
-        run=run.id,
-        job=failure.job.name,
-        node=run.target,
-        work=failure.entry.work.text,
-        **fields,
-    )

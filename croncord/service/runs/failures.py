@@ -12,7 +12,7 @@ from croncord.domain.runs.record import Run
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_run
+from croncord.service.auth.redaction import without_hidden_runs
 from croncord.service.autonomous.nodes import may_be_reported
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
@@ -24,7 +24,12 @@ from croncord.service.problems.failure_index import (
     FailureIndex,
     may_name_upstream,
 )
-from croncord.service.problems.masking import JobMask, mask_of_job, mask_of_run, masked_cause
+from croncord.service.problems.masking import (
+    JobMask,
+    mask_of_run,
+    masked_cause,
+    masked_work,
+)
 from croncord.service.state_client import StateClient
 from croncord.state.failures.giving_up import is_given_up, would_give_up
 from croncord.state.failures.reading import failing_job_set
@@ -140,7 +145,7 @@ class FailureService:
             reason=run.reason,
             exit_code=run.exit_code,
             detail="" if message else self._detail(caller, run.id),
-            work=self._work(entry),
+            work=masked_work(self._state_client.state, self._run_history.get, entry),
             business_date=str(entry.business_date) if entry.business_date else None,
             count=entry.count,
             first_failed_at=iso_utc(entry.since),
@@ -176,7 +181,7 @@ class FailureService:
         if (run := self._record(source.id)) is None:
             return ""
         if may_name_upstream(run):  # not cached, because it depends on the caller
-            seen = redact_run(self._state_client.state, self._run_history, caller, run)
+            seen = without_hidden_runs(self._state_client.state, self._run_history, caller, run)
             return masked_cause(self._mask(run), seen).message
         message = masked_cause(self._mask(run), run).message
         cache.put(key, source.state, message, len(message))
@@ -191,16 +196,9 @@ class FailureService:
             return lost_cause(run)
         if run.reason is Reason.PAUSED and run.upstream:  # a step's detail names only its trigger
             return REASONS[run.reason].dropped_because
-        return self._mask(run).detail(redact_run(state, self._run_history, caller, run).detail)
-
-    def _work(self, failure: OpenFailure) -> str:
-        text = failure.work.text
-        run_id = failure.run.id
-        if not text:
-            return ""
-        run = self._record(run_id)
-        mask = self._mask(run) if run else mask_of_job(self._state_client.state, failure.job_id)
-        return mask.work(text)
+        return self._mask(run).detail(
+            without_hidden_runs(state, self._run_history, caller, run).detail
+        )
 
     def _record(self, run_id: str) -> Run | None:
         return self._state_client.state.run(run_id) or self._run_history.get(run_id)

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from croncord.domain.fields import ERRORS_MAX
+from croncord.domain.jobs.credentials import masked_value_errors
 from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import JobSpec, Parameter
@@ -61,6 +62,7 @@ async def run_values(
         except ValueError as error:
             errors.append(FieldError(f"parameters.{name}", str(error)))
     errors += environment_errors(values, "parameters")
+    errors += masked_value_errors(given)
     errors += await patterns.value_errors(
         caller, [(declared[name], value) for name, value in values.items()]
     )

@@ -134,7 +134,8 @@ class RerunService:
                     fire_dependents=fire_dependents,
                     group=group,
                 )
-        if not values.environment.items() <= started.environment.items():
+        record = run_record(self._state_client.state, self._run_history, started.id)
+        if not values.environment.items() <= record.environment.items():
             raise Conflict(
                 f"this run was already rerun with other values, as run {started.id}",
                 hint="Rerun that run instead.",

@@ -14,6 +14,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.log_replicas import confirmed
+from croncord.domain.runs.outcome import GroupOutcome
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, FieldError, Invalid, NotFound
@@ -26,14 +27,25 @@ from croncord.operations.runs import (
     RunResolution,
     RunsQuery,
     RunView,
+    RunWithOutcome,
 )
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey, RunFilter, RunHistory, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
-from croncord.service.auth.visibility import sees_all, sees_job_id, tags_of, visible_job_ids
+from croncord.service.auth.redaction import (
+    redact_run,
+    redact_text,
+    without_hidden_runs,
+)
+from croncord.service.auth.visibility import (
+    sees_all,
+    sees_credentials,
+    sees_job_id,
+    tags_of,
+    visible_job_ids,
+)
 from croncord.service.autonomous.nodes import run_warning
 from croncord.service.cache import Cache, size_of
 from croncord.service.filters import Values, combinations, values_of
@@ -46,6 +58,7 @@ from croncord.service.lookup import (
     open_runs_of,
 )
 from croncord.service.paging import check_limit
+from croncord.service.problems.masking import masked_items
 from croncord.service.runs.hints import hint_for_run
 from croncord.service.runs.history import (
     job_ids_of,
@@ -59,7 +72,7 @@ from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.retained import FINISHED, retention_notice
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
-from croncord.service.runs.views import run_view, with_business_date
+from croncord.service.runs.views import run_view, with_business_date, with_outcome
 from croncord.service.runs.waits import wait_view
 from croncord.service.state_client import StateClient
 from croncord.state.groups.kills import KillGroup
@@ -231,6 +244,12 @@ class RunService:
             node_warning=run_warning(state, run),
         )
 
+    def with_outcome(self, caller: Caller, run: RunView, group: GroupOutcome) -> RunWithOutcome:
+        state = self._state_client.state
+        if sees_credentials(caller, tags_of(state, run.job_id)):
+            return with_outcome(run, group, {})
+        return with_outcome(run, group, masked_items(state, self._run_history.get, group.runs))
+
     def _obstacle(self, state: ClusterState, caller: Caller, run: Run) -> str:
         if run.state is not RunState.PENDING:
             return ""
@@ -347,7 +366,7 @@ class RunService:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
             state = self._state_client.state
-            run = with_business_date(state, redact_wait(state, caller, value))
+            run = with_business_date(state, redact_run(state, self._run_history, caller, value))
             return run_view(run, node_warning=run_warning(state, run))
         return run_view(self._find(self._state_client.state, caller, value))
 
@@ -377,7 +396,8 @@ class RunService:
         )
         state = self._state_client.state
         return run_view(
-            redact_wait(state, caller, changed), node_warning=run_warning(state, changed)
+            redact_run(state, self._run_history, caller, changed),
+            node_warning=run_warning(state, changed),
         )
 
     async def _kill_group(self, caller: Caller, run: Run, grace_seconds: int | None) -> None:
@@ -402,7 +422,7 @@ class RunService:
         run = self._find(await self._state_client.read(), caller, request.run, "run")
         original = self._state_client.original_outcome(FinishRuns)
         if original and run.id in original.value:
-            return run_view(run)
+            return run_view(self._find(self._state_client.state, caller, run.id))
         if run.is_unreported:
             raise Conflict(
                 f"only {run.delegated_to} can report the result of this run",
@@ -475,12 +495,15 @@ class RunService:
                 state, self._run_history, of_job, limit=limit, before=before, cache=cache
             )
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
-        if sees_all(caller):
+        if sees_all(caller) and sees_credentials(caller, ()):
             return shown
         return [redact_run(state, self._run_history, caller, run) async for run in paced(shown)]
 
     def row(self, state: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
-        """Return a run if the caller may perform `act` on it. Raises NotFound, Forbidden."""
+        """Return a run if the caller may perform `act` on it. Raises NotFound, Forbidden.
+
+        Only for `read` are its credentials masked: a rerun, for example, needs the real values.
+        """
         return self._find(state, caller, run_id, act)
 
     def _find(self, state: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
@@ -490,9 +513,11 @@ class RunService:
             return run
         if run is None or not sees_job_id(state, caller, run.job_id):
             raise _no_run(wanted)
-        if caller.grants and act != "read":
+        if act == "read":
+            return redact_run(state, self._run_history, caller, run)
+        if caller.grants:
             caller.require_job(act, tags_of(state, run.job_id))
-        return redact_run(state, self._run_history, caller, run)
+        return without_hidden_runs(state, self._run_history, caller, run)
 
 
 def _kept_view(cache: Cache, state: ClusterState, run: Run) -> RunView:

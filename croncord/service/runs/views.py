@@ -111,12 +111,16 @@ def _execution_view(execution: Execution | None) -> ExecutionView | None:
     return ExecutionView.of(execution) if execution else None
 
 
-def with_outcome(run: RunView, group: GroupOutcome) -> RunWithOutcome:
+def with_outcome(run: RunView, group: GroupOutcome, items: Mapping[str, str]) -> RunWithOutcome:
+    """`items` has what to show for each item that is masked."""
     runs = sorted(group.runs, key=lambda it: it.shard_index)
     view = OutcomeView(
         state=group.status,
         summary=group.text,
         run=group.run.id,
-        runs=[NodeRun.of(it, node=it.node or it.target or None) for it in runs],
+        runs=[
+            NodeRun.of(it, node=it.node or it.target or None, item=items.get(it.item, it.item))
+            for it in runs
+        ],
     )
     return RunWithOutcome.of(run, outcome=view)

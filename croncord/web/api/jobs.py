@@ -14,7 +14,6 @@ from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service import Caller
 from croncord.service.jobs.test_runs import JobTestService
-from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import NameTaken
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
@@ -147,7 +146,9 @@ async def run(call: Call[ops.JobStart]) -> web.Response:
     if call.input.wait:
         started = await call.services.runs.get(call.caller, group.run.id)
     status = 200 if call.input.wait and not group.is_open else 202
-    return json_response(with_outcome(started, group), status=status, headers=headers)
+    return json_response(
+        call.services.runs.with_outcome(call.caller, started, group), status=status, headers=headers
+    )
 
 
 @handles(ops.RESTORE_VERSION)

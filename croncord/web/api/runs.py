@@ -11,7 +11,6 @@ from croncord.operations.runs import (
     RunView,
     WorkflowQuery,
 )
-from croncord.service.runs.views import with_outcome
 from croncord.web.api.endpoint import Call, handles, json_response
 from croncord.web.api.waiting import wait_for_end
 
@@ -25,7 +24,9 @@ async def get(call: Call[RunQuery]) -> web.Response:
     if call.input.wait:
         await wait_for_end(call, run_id, call.input.wait)
         run = await runs.get(call.caller, run_id, stale=stale)
-    return json_response(with_outcome(run, call.services.flows.group(run_id)))
+    return json_response(
+        call.services.runs.with_outcome(call.caller, run, call.services.flows.group(run_id))
+    )
 
 
 @handles(GET_WORKFLOW)

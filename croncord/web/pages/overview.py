@@ -146,7 +146,7 @@ class Overview:
             "approvals": [
                 (it, approvals.may_approve(caller, it.id)) for it in requested[:_APPROVALS]
             ],
-            "waiting": waiting_runs(state, caller, others),
+            "waiting": waiting_runs(services, caller, others),
         }
 
     async def _upcoming(

@@ -342,4 +342,4 @@ async def _reply(services: Services, job_id: str, started, of: str) -> str:
 async def wait_result(services: Services, run_id: str) -> str:
     """Return the state that decides the exit code of `job run --wait`."""
     run = await services.runs.get(USER, run_id)
-    return str(with_outcome(run, services.flows.group(run_id)).outcome.state)
+    return str(with_outcome(run, services.flows.group(run_id), {}).outcome.state)

@@ -80,7 +80,7 @@ class Site:
                     found[name, caller.name] = None
             lines = exposition(await services.metrics.families(caller))
             found["metrics", caller.name] = [it for it in lines if "job_name" in it]
-        found["group"] = group_progress(services, self.item.id)
+        found["group"] = group_progress(services, ADMIN, self.item.id)
         found["action"] = services.reruns.group_action(self.item.id)
         page = await self.pages.text("/schedule")
         found["page"] = re.search("<tbody.*</tbody>", page, re.DOTALL)[0]

@@ -8,7 +8,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.jobs.credentials import DefinitionMask, credentials_in_job
+from croncord.domain.model import Job
 from croncord.domain.notifications.model import (
     INCIDENT_TOOLS,
     Channel,
@@ -21,16 +22,14 @@ from croncord.domain.notifications.text import CUT_MARK, JobFacts
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, ScheduleError
-from croncord.features.discovery.host.masking import masked
-from croncord.features.imports.crontab.origin import imported_from
 from croncord.net.addresses import is_wildcard
 from croncord.protocol.log_frames import LogText
 from croncord.protocol.ports import LogKey, RunHistory, RunLogs
 from croncord.schedule.zones import zone_info
-from croncord.service.problems.masking import JobMask
 from croncord.service.runs.hints import hint_for_alert
 from croncord.state.notifications.alerts import EXCERPT_CHARACTERS
 from croncord.state.state import ClusterState
+from croncord.text.credential_masking import MASK
 
 READ_SECONDS: Final = 3.0
 """The channel's other notifications wait meanwhile."""
@@ -60,7 +59,9 @@ def job_facts(state: ClusterState, notification: Notification) -> JobFacts:
     timeouts = _timeouts(state, notification)
     if job is None:
         return JobFacts(timeouts=timeouts)
-    description = JobMask([job]).text(_description(job.spec))
+    description = DefinitionMask(credentials_in_job(job.spec), MASK).description(
+        job.spec.description
+    )
     hint = hint_for_alert(state, notification)
     facts = JobFacts(job.spec.owner, description, timeouts=timeouts, hint=hint)
     with suppress(ScheduleError):  # time zone data can differ between nodes
@@ -92,17 +93,6 @@ def _limit(state: ClusterState, job_id: str, run: Run | None) -> int | None:
     # The detail of an external run says why it has timed out.
     limits = {it.spec.timeout_seconds for it in versions if it and not it.spec.heartbeat}
     return limits.pop() if len(limits) == 1 else None
-
-
-def _description(spec: JobSpec) -> str:
-    """Mask the crontab line that an import has quoted, but not a runbook's URL beside it."""
-    _, line = imported_from(spec) or ("", "")
-    if not line:
-        return spec.description
-    if line in spec.description:
-        return spec.description.replace(line, masked(line))
-    # The quoted line was cut off, or it has changed since the description was edited.
-    return masked(spec.description) if spec.description.startswith("From ") else spec.description
 
 
 async def with_output(

@@ -3,11 +3,14 @@
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from croncord.domain.jobs.credentials import masked_job
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import JobsQuery
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_credentials, visibility_key
 from croncord.service.filters import values_of
 from croncord.state.state import ClusterState
 
@@ -24,6 +27,7 @@ class JobFilter(NamedTuple):
     without_tags: frozenset[str]
     owners: frozenset[str]
     """In lower case."""
+    caller: Caller
 
     @property
     def is_empty(self) -> bool:
@@ -35,10 +39,10 @@ class JobFilter(NamedTuple):
 
     def stamp(self, state: ClusterState) -> object:
         """Return a cache stamp for what `matching` reads besides the jobs."""
-        return self, state.secrets.digest if self.nodes else None
+        return self[:-1], visibility_key(self.caller), state.secrets.digest if self.nodes else None
 
     def matching(self, state: ClusterState, jobs: Sequence[Job]) -> list[Job]:
-        words, nodes, paused, without_tags, owners = self
+        words, nodes, paused, without_tags, owners, caller = self
         return [
             job
             for job in jobs
@@ -46,11 +50,19 @@ class JobFilter(NamedTuple):
             and paused in (None, job.spec.paused)
             and without_tags.isdisjoint(job.spec.tags)
             and (not owners or job.spec.owner.lower() in owners)
-            and (not words or has_words(job.spec, words))
+            and (not words or has_words(caller, job.spec, words))
         ]
 
 
-def has_words(spec: JobSpec, words: Sequence[str]) -> bool:
+def has_words(caller: Caller, spec: JobSpec, words: Sequence[str]) -> bool:
+    """Whether the words are in text that the caller sees: a search must not reveal a password."""
+    # Masking is slow, so only the jobs that match are masked.
+    if not _has_words(spec, words):
+        return False
+    return sees_credentials(caller, spec.tags) or _has_words(masked_job(spec), words)
+
+
+def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:
     arguments = spec.container.command or spec.container.args
     script = (spec.script or " ".join(arguments))[:SEARCHED_SCRIPT_CHARACTERS]
     facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
@@ -58,7 +70,7 @@ def has_words(spec: JobSpec, words: Sequence[str]) -> bool:
     return all(word in text for word in words)
 
 
-def filter_of(state: ClusterState, query: JobsQuery) -> JobFilter:
+def filter_of(state: ClusterState, caller: Caller, query: JobsQuery) -> JobFilter:
     """Return the query's conditions on job definitions. Raises Invalid for an unknown node."""
     nodes = []
     for name in values_of(query.node):
@@ -71,4 +83,5 @@ def filter_of(state: ClusterState, query: JobsQuery) -> JobFilter:
         paused=query.paused,
         without_tags=frozenset(values_of(query.without_tag)),
         owners=frozenset(it.lower() for it in values_of(query.owner)),
+        caller=caller,
     )

@@ -3,10 +3,11 @@
 from itertools import islice, takewhile
 from typing import Final
 
-from croncord.clock.pacing import checkpoint
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.model import Job
 from croncord.operations.jobs import NamedJob
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.state.state import ClusterState
 
@@ -17,10 +18,10 @@ _SUMMARY_CHARACTERS: Final = 200
 async def names_with_prefix(state: ClusterState, caller: Caller, prefix: str) -> list[NamedJob]:
     """Return the visible jobs whose names begin with `prefix`, sorted by name."""
     exact = state.job_named(prefix)
-    found = [_named(exact)] if exact and sees(caller, exact) else []
+    found = [_named(state, caller, exact)] if exact and sees(caller, exact) else []
     after = prefix
     while batch := _next_batch(state, prefix, after):
-        found += (_named(job) for job in batch if sees(caller, job))
+        found += [_named(state, caller, it) async for it in paced(batch) if sees(caller, it)]
         after = batch[-1].name
         await checkpoint()
     return found
@@ -31,6 +32,7 @@ def _next_batch(state: ClusterState, prefix: str, after: str) -> list[Job]:
     return list(islice(jobs, _BATCH))
 
 
-def _named(job: Job) -> NamedJob:
-    summary = job.spec.description[:_SUMMARY_CHARACTERS].partition("\n")[0]
+def _named(state: ClusterState, caller: Caller, job: Job) -> NamedJob:
+    seen = redact_job(state, caller, job) if job.spec.description else job
+    summary = seen.spec.description[:_SUMMARY_CHARACTERS].partition("\n")[0]
     return NamedJob(name=job.name, summary=summary)

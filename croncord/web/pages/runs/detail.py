@@ -107,7 +107,7 @@ class RunPage:
             ),
             "may_resolve": services.runs.may_resolve(caller, run.id),
             "group": group,
-            "run_group": group_progress(services, run.id, request.query.get("members", "")),
+            "run_group": group_progress(services, caller, run.id, request.query.get("members", "")),
             "group_action": group_action,
             "has_flow": has_flow,
             "usual": usual(recent.get(run.job_id, [])),

@@ -6,6 +6,8 @@ from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
 from croncord.service import Caller, Services
+from croncord.service.auth.redaction import without_hidden_runs
+from croncord.service.runs.workflows import run_record
 from croncord.web.query import address
 
 
@@ -18,7 +20,9 @@ class SameError(NamedTuple):
 async def same_error(services: Services, caller: Caller, run: Run) -> SameError | None:
     if run.state not in BROKEN_STATES or run.trigger == "trial":
         return None
-    cause = cause_of(run).id
+    state = services.replica.state
+    record = run_record(state, services.run_history, run.id)  # masking would change the ID
+    cause = cause_of(without_hidden_runs(state, services.run_history, caller, record)).id
     index = services.failures.index
     await index.refresh()
     unacknowledged = await index.jobs_with_cause(caller, cause, acknowledged=False)

@@ -158,7 +158,7 @@ class _Runs:
 
     def group(self, run: RunView) -> GroupProgress | None:
         try:
-            return group_progress(self._services, run.id) if run.group else None
+            return group_progress(self._services, self._caller, run.id) if run.group else None
         except NotFound:
             return None  # retention has just deleted the record
 

@@ -82,7 +82,7 @@ def examine_all(state, caller, query):
     jobs = [
         it for it in state.jobs.values() if sees(caller, it) and {*query.tag} <= {*it.spec.tags}
     ]
-    jobs = filter_of(state, query).matching(state, jobs)
+    jobs = filter_of(state, caller, query).matching(state, jobs)
     entries = [
         (sort_key(job, query.sort.removeprefix("-"), state, OpenTicks()), job.id, job)
         for job in jobs

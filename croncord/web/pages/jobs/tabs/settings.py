@@ -4,18 +4,21 @@ from typing import Any, Final
 
 import msgspec
 from markupsafe import Markup
+from msgspec.structs import replace
 
 from croncord.domain.jobs import field_table
 from croncord.domain.jobs.container_rules import reaches_host
 from croncord.domain.jobs.imported_lines import own_script
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.operations.jobs import JobAnswer, JobRef
 from croncord.service import Caller, Services
 from croncord.service.alert_routing import recipients
+from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.lookup import external_secrets, find_job
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
+from croncord.state.state import ClusterState
 from croncord.web.pages.jobs.diff import comparison_of
 from croncord.web.pages.jobs.tabs.policies import policies
 from croncord.web.pages.kept import Inputs, KeptTemplates
@@ -44,7 +47,7 @@ async def settings(
     state = services.replica.state
     stored = find_job(state, caller, job.id)
     return {
-        "script": own_script(stored.spec) if job.script == stored.spec.script else job.script,
+        "script": _script(state, caller, stored) if job.version == stored.version else job.script,
         "drift": job.managed_by and comparison_of(job.managed_by.diff),
         "policies": policies(job),
         "other_settings": field_table.unusual(msgspec.to_builtins(job), but=_SHOWN_SEPARATELY),
@@ -53,6 +56,12 @@ async def settings(
         "external_secrets": external_secrets(state, job.secrets),
         "versions": await _versions(services, caller, job, kept),
     }
+
+
+def _script(state: ClusterState, caller: Caller, job: Job) -> str:
+    """Mask last, because `own_script` compares the script with the imported line."""
+    own = replace(job, spec=replace(job.spec, script=own_script(job.spec)))
+    return redact_job(state, caller, own).spec.script
 
 
 async def _versions(
