@@ -88,6 +88,12 @@ def test_past_runs_have_logs_and_artifacts(demo):
     assert demo.text(f"runs/{oldest['id']}/files/receipt.txt") == receipt
 
 
+def test_jobs_run_as_the_user_of_the_demo_and_its_samples_can_be_adopted(demo):
+    assert demo.cli("job", "create", "uid", "--command", "id -u").returncode == 0
+    assert demo.cli("job", "run", "uid", "--follow").stdout == f"{os.geteuid()}\n"
+    assert "ready" in demo.cli("discover", "adopt", "--node", "n1", "--dry-run").stdout
+
+
 def test_the_import_is_running(demo):
     wait_for(lambda: demo.runs("job=slow-import&state=running"))
 

@@ -25,6 +25,7 @@ from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
 from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.operations.runs import KILL_RUN, LIST_RUNS, RunKill, RunsQuery
+from croncord.storage.file_modes import user_name
 from croncord.storage.private_file import write_private
 
 NODES_MAX = 7
@@ -103,6 +104,8 @@ class _DemoCluster:
             *("--name", name, "--data-dir", str(self._directory / name)),
             *("--http", self._http[name], "--raft", self._raft[name]),
             *("--secret-file", str(self._directory / "secret")),
+            # The sample jobs and crontabs are those of this user, and nothing may outlast the demo.
+            *("--job-user", user_name(os.geteuid()), "--trust-editors", "--allow-other-users"),
             *("--notify-command", "discard=/bin/true"),
             *("--discovery-samples", str(self._directory / f"{name}-host")),
             *(f"--peer={peer}={self._raft[peer]},{url}" for peer, url in self._urls.items()),
