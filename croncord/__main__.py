@@ -21,7 +21,7 @@ NODE_NOUNS = {
     "join": Noun("croncord.daemon.setup.join", "add this host to a cluster and start the service"),
     "service": Noun(
         "croncord.daemon.setup.service_command",
-        "show or change the user that runs this host's node",
+        "show or change the Unix users of this host's jobs",
     ),
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
     "demo": Noun("croncord.daemon.demo.command", "run a local demo cluster with sample jobs"),

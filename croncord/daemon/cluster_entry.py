@@ -1,7 +1,6 @@
 """Cluster entry at startup: create a cluster, join one, or resume an existing membership."""
 
 import logging
-import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from urllib.parse import urlsplit
@@ -27,7 +26,6 @@ from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
-from croncord.storage.file_modes import user_name
 from croncord.tls.node_certificate import NodeTls
 
 log = logging.getLogger(__name__)
@@ -50,12 +48,10 @@ class ReplicaSetup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JoinDefaults(msgspec.Struct, frozen=True, kw_only=True):
-    """What the user of `croncord join` has not chosen, so that the cluster decides or checks it."""
+    """What the user of `croncord join` has not chosen, so that the cluster decides it."""
 
     has_no_role: bool
     was_worker: bool
-    user: str
-    """Empty if the user chose the service user."""
 
 
 async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock) -> ReplicaSetup:
@@ -198,13 +194,6 @@ async def join(settings: Settings, node_dir: DataDir, clock: Clock) -> JoinAnswe
         settings, node_dir.record(), clock, cluster_secret(settings, node_dir)
     )
     store_answer(settings, node_dir, answer)
-    if answer.former_user and answer.former_user != (user := user_name(os.geteuid())):
-        log.warning(
-            "the previous %s ran as the user %s; its jobs that name no user now run as %s",
-            settings.name,
-            answer.former_user,
-            user,
-        )
     return answer
 
 
@@ -272,7 +261,6 @@ async def ask_to_join(
             accepts_worker_role=settings.role == "auto",
             inherits_role=defaults.has_no_role,
             was_worker=defaults.was_worker,
-            default_user=defaults.user,
         )
     urls = settings.join or record.urls
     joiner = Joiner(urls, request, clock=clock, token="" if secret else token, secret=secret or b"")

@@ -44,8 +44,6 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the user chose no role, so that it gets that of the node that it replaces."""
     was_worker: bool = False
     """Whether its host has run a worker, which a restored cluster may not know."""
-    default_user: str = ""
-    """The service user that it would get, if the user chose none."""
 
 
 class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,8 +64,6 @@ class JoinAnswer(msgspec.Struct, frozen=True, kw_only=True):
     """Key and certificate of the CA in PEM, for a member with `tls_auto`."""
     is_ephemeral: bool = False
     """Whether the worker needs its token again, because it deregisters when it stops."""
-    former_user: str | None = None
-    """Service user of the node that it replaces: empty if unknown, None if it replaces none."""
     adopted_entries: int = 0
     """How many cron jobs and timers were adopted under its name."""
 

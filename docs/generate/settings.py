@@ -36,7 +36,7 @@ _VARIABLES: Final = {
     "NO_PROXY": "Comma-separated hosts to connect to directly: domains (which include their subdomains), IP addresses, "
     "networks, or `*` for all. An entry can end with `:PORT`. Names are not resolved, so a network matches only "
     "URLs that contain an IP address.",
-    "SSL_CERT_FILE": "A PEM file with CA certificates that the service user can read. It replaces the system's file, so append the"
+    "SSL_CERT_FILE": "A PEM file with CA certificates that the node's user can read. It replaces the system's file, so append the"
     " system's CAs if you also use public services.",
     "SSL_CERT_DIR": "A directory of CA certificates, prepared with `openssl rehash`. It replaces the system's directory.",
 }

@@ -76,7 +76,7 @@ class Restart(NamedTuple):
 
 
 class Cluster:
-    """node1 and node2 run as root, which adoption needs. node3 runs as the package's user."""
+    """node1 and node2 have `--run-as root`, which adoption needs. node3 has the package's user."""
 
     def __init__(self, lab):
         self.hosts = [Shell(lab, host) for host in lab.hosts]
@@ -109,7 +109,7 @@ class Cluster:
         for host in self.hosts[1:]:
             host(self.first(tokens.splitlines()[0]).stdout)
         for host in self.adopting:
-            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Allow other users")[0])
             self.wait_until_ready(host)
 
     def adopt(self):

@@ -145,7 +145,7 @@ def cluster(lab):
         for host in cluster.hosts[1:]:
             host(first(for_worker if host is cluster.worker else for_member).stdout)
         for host in with_entries:
-            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Allow other users")[0])
         cluster.wait_until_up()
         cluster.twins = list(pool.map(lambda it: Twins(it, first), with_entries))
     cluster.wait_for_next_runs()

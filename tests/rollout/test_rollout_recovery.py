@@ -139,7 +139,7 @@ class Cluster:
         for host in others:
             host(first(token_for[ROLES[host.name]]).stdout)
         for host in hosts:
-            host(blocks("start/move-from-cron.md", "Run the node as root")[0])
+            host(blocks("start/move-from-cron.md", "Allow other users")[0])
         self.nodes = each(Node, hosts)
         self.wait_for_former_nodes(first)
         channel = "croncord notification set-channel chat slack --default"

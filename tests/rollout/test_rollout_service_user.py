@@ -1,4 +1,4 @@
-"""The service user of a packaged member and of a worker whose unit `croncord join` writes.
+"""The Unix users of a packaged member and of a worker.
 
 The tests build on each other and run in the order in which they stand here.
 """
@@ -14,9 +14,9 @@ HOSTS = 2
 DATA = "/var/lib/croncord"
 DROP_INS = "/etc/systemd/system/croncord.service.d"
 INSTALL = blocks("start/install.md", "Install the package")[0]
-STATE = f"""
-    cat {DROP_INS}/*; cut -d: -f1 /etc/passwd
-    find /etc/croncord {DATA} {DATA}/cluster.secret {DATA}/job-home -maxdepth 0 -printf '%p %u %g %m\\n'
+STATE = """
+    systemctl cat croncord; cut -d: -f1 /etc/passwd
+    cat /etc/croncord/croncord.toml
     find /etc/croncord -type f -printf '%p %u %g %m\\n' | sort
 """
 
@@ -49,8 +49,10 @@ def test_init_creates_the_user_but_not_for_a_typo(member):
     assert "did you mean root" in member("croncord cluster init --run-as rot", status=2).stderr
     done = member("croncord cluster init --run-as batch")
     assert "Created the system user batch" in done.stderr
-    assert "Every job runs as batch" in done.stdout
+    assert "Jobs run as the user batch" in done.stdout
     create(member, "who", "id -un")
+    create(member, "secret", f"! cat {DATA}/cluster.secret")
+    run(member, "secret")
     create(member, "count", "echo >>count; wc -l <count")
     assert (run(member, "who"), run(member, "count")) == ("batch", "1")
     tick = "echo $CRONCORD_RUN_ID >/tmp/tick-$CRONCORD_RUN_ID-$$; sleep 1"
@@ -62,60 +64,38 @@ def test_a_package_upgrade_keeps_the_user(member):
     assert run(member, "who") == "batch"
 
 
-def test_as_root_jobs_may_name_any_user_and_keep_their_files(member):
-    member(f"printf '[Service]\\nUser=batch\\n' >{DROP_INS}/override.conf")
-    done = member(blocks("operate/systemd.md", "Service user")[0])
-    assert "Commented out User=" in done.stderr
-    assert f"still in {DATA}/job-home" in done.stderr
+def test_allowing_other_users_changes_no_job(member):
+    assert (
+        "may choose any other user" in member(blocks("operate/systemd.md", "Unix users")[0]).stdout
+    )
     create(member, "other", "id -un", "--user daemon")
-    member("croncord job edit count --user batch")
-    assert [run(member, job) for job in ("who", "other", "count")] == ["root", "daemon", "2"]
-    member(f"runuser -u batch -- cat {DATA}/cluster.secret", status=1)
+    assert [run(member, job) for job in ("who", "other", "count")] == ["batch", "daemon", "2"]
+    run(member, "secret")
     assert not member.json("service --run-as root")["changed"]
 
 
-def test_repeating_init_changes_the_user_and_names_the_jobs_that_cannot_run(member):
-    done = member("croncord cluster init --run-as croncord")
-    assert "can no longer run on this node: count, other" in done.stderr
-    member("croncord job edit count --user croncord")
-    assert (run(member, "who"), run(member, "count")) == ("croncord", "3")
+def test_repeating_init_changes_the_job_user_and_allows_no_others(member):
+    member("croncord cluster init --run-as croncord")
+    create(member, "home", "pwd")
+    assert (run(member, "who"), run(member, "home")) == ("croncord", "/var/lib/croncord-jobs")
+    assert not member.json("service")["allow_other_users"]
 
 
-def test_a_long_script_prevents_the_change_and_can_still_be_killed(member):
-    create(member, "long", "touch /tmp/long; exec sleep 1234")
-    member("croncord job run long; until [ -e /tmp/long ]; do sleep 0.1; done")
-    assert "croncord node drain node1" in refused(member, "croncord service --run-as fresh", 6)
-    member(f"croncord run kill {member.json('run list --job long')[0]['id']}")
-    wait_for(lambda: member.json("run list --job long")[0]["state"] == "killed", 60, "the kill")
-    assert "1234" not in member("cat /proc/[0-9]*/cmdline || true").stdout
+def test_a_script_continues_through_the_change(member):
+    create(member, "long", "touch /tmp/long; until [ -e /tmp/finish ]; do sleep 0.1; done")
+    long = member.json("job run long")["id"]
+    member("until [ -e /tmp/long ]; do sleep 0.1; done; croncord service --run-as batch")
+    member("touch /tmp/finish")
+    wait_for(lambda: member.json(f"run show {long}")["state"] == "succeeded", 60, "the script")
+    assert (run(member, "who"), run(member, "count")) == ("batch", "3")
 
 
-def test_a_failed_start_is_rolled_back(member):
-    member.put(
-        f"{DROP_INS}/check.conf", b"[Service]\nExecStartPre=/usr/bin/test -O /etc/only-croncord\n"
-    )
-    member("install -o croncord /dev/null /etc/only-croncord")
-    assert "Undid" in refused(member, "croncord service --run-as fresh", 1)
-    member(f"rm {DROP_INS}/check.conf")
-
-
-def test_root_without_capabilities_is_refused(member):
+def test_a_unit_without_capabilities_is_refused(member):
+    member(f"mkdir -p {DROP_INS}")
     member.put(f"{DROP_INS}/limits.conf", b"[Service]\nCapabilityBoundingSet=\n")
+    member("systemctl daemon-reload")
     assert "CAP_SETUID" in refused(member, "croncord service --run-as root", 2)
-    member(f"rm {DROP_INS}/limits.conf")
-
-
-def test_a_killed_change_is_completed_by_the_next(member):
-    member(f"""
-        runuser -u croncord -- sh -c 'cd {DATA}/job-home; mkdir many; cd many; seq 30000 | xargs touch'
-        croncord service --run-as nobody & change=$!
-        until [ $(stat -c %U {DATA}) = nobody ]; do :; done
-        kill -9 $change
-    """)
-    assert "has not finished" in member("croncord service").stderr
-    member("croncord service --run-as batch; croncord job edit count --user batch")
-    assert (run(member, "who"), run(member, "count")) == ("batch", "4")
-    assert not member(f"find {DATA} -ignore_readdir_race ! -user batch").stdout
+    member(f"rm {DROP_INS}/limits.conf; systemctl daemon-reload")
 
 
 def test_every_started_run_succeeded_once(member):
@@ -130,22 +110,25 @@ def test_every_started_run_succeeded_once(member):
     assert sorted(member("cat /tmp/tick-*").stdout.split()) == sorted(it["id"] for it in runs)
 
 
-def test_a_worker_joins_with_the_user_of_a_drop_in_and_changes_it(lab, member):
+def test_a_worker_keeps_the_user_of_a_drop_in_until_it_is_converted(lab, member):
     worker = Shell(lab, lab.hosts[1])
     worker.install(INSTALL)
     worker(f"""
-        rm -r /usr/lib/systemd/system/croncord.service /etc/croncord {DATA}; systemctl daemon-reload
-        mkdir {DROP_INS}; printf '[Service]\\nUser=daemon\\nNoNewPrivileges=yes\\n' >{DROP_INS}/10-user.conf
+        mkdir {DROP_INS}; printf '[Service]\\nUser=daemon\\n' >{DROP_INS}/10-user.conf
+        chgrp daemon /etc/croncord /etc/croncord/croncord.toml
+        chmod g+rX /etc/croncord /etc/croncord/croncord.toml; systemctl daemon-reload
     """)
     lines = member("croncord cluster join-token --role worker --format join").stdout.splitlines()
     join = next(line for line in lines if "croncord join" in line)
     wrong = join.replace("--token ", "--token x")
     worker(f"if {wrong} --run-as fresh; then exit 1; fi; id fresh", status=1)
-    assert "Every job runs as daemon" in worker(join).stdout
+    assert "The unit has User=daemon" in worker(join).stdout
     create(member, "there", "id -un", "--node node2")
     assert run(member, "there") == "daemon"
-    assert "also set NoNewPrivileges" in worker("croncord service --run-as root").stderr
-    assert run(member, "there") == "root"
+    worker("croncord service --run-as daemon")
+    wait_for(lambda: not worker.json("service")["exposure"], 60, "the separation")
+    worker(f"runuser -u daemon -- cat {DATA}/worker.key", status=1)
+    assert run(member, "there") == "daemon"
     worker(f"{join} --run-as fresh")
     assert run(member, "there") == "fresh"
 
@@ -165,15 +148,13 @@ def printed_join(member, name):
     return member(f"croncord cluster join-token --name {name}").stdout.strip()
 
 
-def test_a_replaced_root_host_runs_as_root_and_stays_a_worker(lab, member):
+def test_a_replaced_host_allows_other_users_and_stays_a_worker(lab, member):
     worker = Shell(lab, lab.hosts[1])
     worker("croncord service --run-as root")
+    member("croncord job edit there --user root")
     assert run(member, "there") == "root"
     reinstall(worker)
-    join = printed_join(member, "node2")
-    error = worker(join.replace("--run-as root", ""), status=2).stderr
-    assert "node2 ran as the user root, but would run as croncord" in error
-    assert "as a worker" in worker(join).stdout
+    assert "as a worker" in worker(printed_join(member, "node2")).stdout
     assert run(member, "there") == "root"
 
     worker(f"systemctl stop croncord; echo damaged >{DATA}/worker.key")
@@ -183,7 +164,7 @@ def test_a_replaced_root_host_runs_as_root_and_stays_a_worker(lab, member):
 
 
 def test_a_restore_on_a_new_host_gets_the_name_and_the_user_of_the_member(lab, member):
-    member("croncord service --run-as root")
+    member("croncord service --run-as root; croncord job edit who --user root")
     assert run(member, "who") == "root"
     member(blocks("start/back-up.md", "Create a backup")[0])
     member(blocks("start/back-up.md", "Back up the cluster secret separately")[0])

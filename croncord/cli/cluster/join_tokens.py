@@ -9,6 +9,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
 from croncord.client.http import Transport
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.domain.node_model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations.join_tokens import (
@@ -93,7 +94,7 @@ def _add_create(verbs: Verbs[Any]) -> None:
         "--name",
         metavar="PATTERN",
         help="admit only this node name, or names that match a pattern with one *; "
-        "to replace a node, give its exact name: the printed command then has its role and service user",
+        "to replace a node, give its exact name: the printed command then has its role and --run-as",
     )
     verb.add_argument(
         "--only-for",
@@ -192,11 +193,14 @@ def _next_step(token: JoinTokenAnswer, instructions: str) -> str:
         host = "the new host"
     if instructions == token.join_command:
         return f"Next, run the `croncord join` command above as root on {host}."
-    user = token.replaces and token.replaces.service_user
-    as_user = f" as the user {fmt.cell(user)}" if user else ""
+    step = f"Next, run the command above on {host if token.settings else 'this host'}."
     if instructions == token.settings:
-        return f"Next, add these settings on {host}, and start the node{as_user}."
-    return f"Next, run the command above{as_user} on {host if token.settings else 'this host'}."
+        step = f"Next, add these settings on {host}, and start the node."
+    user = token.replaces and token.replaces.service_user
+    if not user or user == DEFAULT_JOB_USER:
+        return step
+    setting = "allow_other_users" if user == "root" else f"job_user to {fmt.cell(user)}"
+    return f"{step} To keep the users of its jobs, set {setting}."
 
 
 def _instructions(token: JoinTokenAnswer, args: argparse.Namespace) -> str:

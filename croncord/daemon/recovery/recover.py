@@ -28,9 +28,9 @@ from croncord.daemon.recovery.own_backup import copy_of_stopped_node, write_or_s
 from croncord.daemon.recovery.restore import add_restore
 from croncord.daemon.recovery.restore_plan import rejoin_advice
 from croncord.daemon.setup.cluster_init import add_init
-from croncord.daemon.setup.ownership import checked_place_of, service_user
+from croncord.daemon.setup.ownership import checked_place_of
 from croncord.daemon.setup.shrink import add_shrink
-from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
+from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing, unit_user
 from croncord.errors import Conflict
 from croncord.features.backups.files import BEFORE_RECOVER
 from croncord.operations.nodes import return_command
@@ -126,7 +126,7 @@ def recover(args: argparse.Namespace) -> int:
 def _next_steps(settings: Settings, members: list[str]) -> Iterator[str]:
     name = settings.name
     start = "systemctl start croncord"
-    if service_user(settings.data_dir) is None:
+    if unit_user(settings.data_dir) is None:
         start = "run `croncord serve` as usual"
     yield f"\n{name} is now the only voter. Workers reconnect by themselves. Next steps:"
     yield f"1. Start {name}: {start}"

@@ -27,6 +27,7 @@ from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.disk_space import explaining_file_errors
 from croncord.daemon.recovery.backup_choice import newest_intact
+from croncord.daemon.recovery.former_users import FormerUsers, former_users
 from croncord.daemon.recovery.old_history import HISTORY_NAMES, keep_history
 from croncord.daemon.recovery.replacement import is_interrupted, roll_back, transaction
 from croncord.daemon.recovery.restore_plan import (
@@ -41,12 +42,11 @@ from croncord.daemon.recovery.restore_plan import (
     secrets_in_backup,
     unreadable_secrets,
 )
-from croncord.daemon.recovery.restored_user import RestoredUser, choose_user
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, open_backup
-from croncord.daemon.setup.ownership import service_user
-from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting
-from croncord.daemon.setup.user_effects import about_missing_entries
+from croncord.daemon.setup.adopted_entries import about_missing_entries
+from croncord.daemon.setup.stopped_node import CONFIG_HELP, editing, inspecting, unit_user
 from croncord.daemon.stored_ca import store_ca
+from croncord.daemon.unix_users import store_user_defaults
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.model import join_names
@@ -80,8 +80,8 @@ _EXAMPLE = """examples:
       restore on a new host
 
 Restore on only ONE node. The command prints how to start that node and how to add the others.
-If you run it as root, it creates all files as the user that runs the node. The service gets the
-user of the member that it replaces, unless you have chosen one for it.
+If you run it as root, it creates all files as the user that runs the node. A new host gets the
+Unix users of the member that it replaces, unless its settings choose others.
 
 Runs that were scheduled between the backup and the restore are recorded as skipped and do not
 start. Runs that were active at the time of the backup are marked as lost or skipped. All users
@@ -217,7 +217,7 @@ def _restore(
     data_dir = settings.data_dir
     old_nodes = dict(state.nodes)
     replaced = DataDir(data_dir).replaced_dir(SystemClock().now()) if args.replace_data else None
-    user = choose_user(settings, backup)
+    user = former_users(settings, backup)
     skipped_until = header.at if args.catch_up else SystemClock().now()
     prepare_restore(state, settings.name, header.at, skipped_until)
     _load_schedules(state)
@@ -229,7 +229,8 @@ def _restore(
             kept = asyncio.run(keep_history(replaced, data_dir, backup)) if replaced else []
             done = asyncio.run(_make(args, file, settings, backup, kept))
             _store_node_files(settings, plan)
-    user.apply()
+            if user.defaults:
+                store_user_defaults(data_dir, user.defaults)
     if settings.bootstrap_token_file and "bootstrap" not in state.tokens:
         note(
             f"warning: the token in {settings.bootstrap_token_file} becomes an admin token at the "
@@ -451,7 +452,7 @@ def _print_dry_run(
     echo(f"It can be restored to {settings.data_dir} as {settings.name}.")
     _print_losses(header, plan)
     _print_predecessor(settings.name, backup.state.nodes.get(settings.name))
-    _print_host_warnings(settings.name, backup.state, choose_user(settings, backup))
+    _print_host_warnings(settings.name, backup.state, former_users(settings, backup))
     if ADOPTIONS.of(backup.state) and not args.paused:
         note(
             "If you have released a cron job or timer since the backup, add --paused. Otherwise it "
@@ -517,7 +518,7 @@ def _print_predecessor(name: str, before: Node | None) -> None:
         note(f"In the old cluster, {name} had these settings: {printable(old_settings)}")
 
 
-def _print_host_warnings(name: str, state: ClusterState, user: RestoredUser) -> None:
+def _print_host_warnings(name: str, state: ClusterState, user: FormerUsers) -> None:
     for text in (user.message, about_missing_entries(name, adopted_count(state, name))):
         if text:
             note(printable(text))
@@ -548,8 +549,8 @@ def _print_later_steps(state: ClusterState) -> None:
         note("The cluster is paused until you run `croncord cluster resume`.")
 
 
-def _print_first_start(args: argparse.Namespace, settings: Settings, user: RestoredUser) -> None:
-    if settings.peers or service_user(settings.data_dir) is None:
+def _print_first_start(args: argparse.Namespace, settings: Settings, user: FormerUsers) -> None:
+    if settings.peers or unit_user(settings.data_dir) is None:
         note(
             f"Next, start {settings.name} with `croncord serve` or its service, with the same settings."
         )
@@ -573,7 +574,7 @@ def join_token_commands(nodes: Iterable[Node], *, names_users: bool = False) -> 
 
 def _user_comment(node: Node) -> str:
     is_kept = node.service_user and not node.ephemeral_seconds
-    return f"  # runs as {node.service_user}" if is_kept else ""
+    return f"  # --run-as {node.service_user}" if is_kept else ""
 
 
 def _command(node: Node) -> str:

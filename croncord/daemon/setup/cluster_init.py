@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 from croncord.cli.format import printable
 from croncord.cli.parser import Verbs, choose_common_options
 from croncord.config.settings import Settings, read_secret
+from croncord.daemon.setup.config_edit import Changes
 from croncord.daemon.setup.host import (
-    Changes,
     HostSetup,
     add_setup_options,
     tls_kind,

@@ -1,6 +1,5 @@
 """`croncord serve --check-config`: run the startup checks without starting the node."""
 
-import contextlib
 import errno
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -22,12 +21,17 @@ from croncord.daemon.setup.ownership import (
     acting_as,
     check_access,
     check_writable,
-    other_service_user,
+    own_user,
 )
-from croncord.errors import CronCordError
+from croncord.daemon.setup.stopped_node import node_user, unit_user
+from croncord.daemon.unix_users import with_unix_users
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER
+from croncord.errors import ConfigError, CronCordError
 from croncord.features.sso.oidc import OidcProvider
 from croncord.net.addresses import listen_hosts, split_address
 from croncord.node.host.listeners import is_held_through
+from croncord.node.process.job_users import find_account
+from croncord.node.shim.rundir import StartRefused
 from croncord.node.vault import SecretVault
 from croncord.text.os_errors import cannot_listen
 
@@ -35,15 +39,17 @@ from croncord.text.os_errors import cannot_listen
 def startup_errors(settings: Settings, flags: Mapping[str, Any]) -> list[CronCordError]:
     """Return every error that would prevent a node from starting with these settings.
 
-    If root runs this for a non-root service, files are checked as the service user.
+    If root runs this for a node of another user, files are checked as that user.
     """
-    user = other_service_user(settings.data_dir)
-    with acting_as(user) if user else contextlib.nullcontext():
+    of_unit = unit_user(settings.data_dir)
+    with acting_as(node_user(settings.data_dir, of_unit)):
         found = _failures([partial(check_access, settings.data_dir)])
         found = found or _failures(_file_checks(settings))
         found = found or _failures(
             [partial(check_essential_files, settings, Advice(settings, flags))]
         )
+    with acting_as(of_unit or own_user()):
+        found += _failures([partial(_check_users, settings)])
     if settings.role != "worker":  # a worker listens on no port
         found += _failures(
             [
@@ -62,6 +68,20 @@ def _failures(checks: Iterable[Callable[[], object]]) -> list[CronCordError]:
         except CronCordError as error:
             found.append(error)
     return found
+
+
+def _check_users(settings: Settings) -> None:
+    settings = with_unix_users(settings)
+    named = {"job_user": settings.job_user, "helper_user": settings.helper_user}
+    for setting, name in named.items():
+        if name == settings.job_user == DEFAULT_JOB_USER:  # the start creates it
+            continue
+        try:
+            find_account(name)
+        except StartRefused as error:
+            raise ConfigError(
+                f"{setting}: {error}", hint=f"Create the user, or change {setting}."
+            ) from None
 
 
 def _file_checks(settings: Settings) -> Iterator[Callable[[], object]]:

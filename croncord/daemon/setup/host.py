@@ -7,8 +7,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, Literal
 
-import tomlkit
-
 from croncord.cli.output import echo, note, print_json
 from croncord.client.connection import find_connection
 from croncord.client.http import Transport
@@ -21,15 +19,16 @@ from croncord.daemon.auto_tls import certificate_hosts
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir, place_of
 from croncord.daemon.renewal import node_tls
-from croncord.daemon.setup import accounts, drop_ins, service_unit, systemd_service, user_change
-from croncord.daemon.setup.file_transfer import FileTransfer, NodeFiles, check_transferable
-from croncord.daemon.setup.ownership import acting_as, owner_of
-from croncord.daemon.setup.stopped_node import SERVICE_CONFIG
+from croncord.daemon.setup import run_as, systemd_service
+from croncord.daemon.setup.config_edit import Changes, edit_config
+from croncord.daemon.setup.ownership import acting_as
+from croncord.daemon.setup.run_as import HostUsers, service_users
+from croncord.daemon.setup.stopped_node import SERVICE_CONFIG, claim_if_unused, node_user
 from croncord.daemon.setup.systemd_service import SystemdService
 from croncord.daemon.stored_ca import has_ca
 from croncord.errors import ConfigError, Conflict
+from croncord.storage.file_modes import user_name
 from croncord.storage.private_file import write_private
-from croncord.text.files import read_text
 from croncord.text.os_errors import os_error_text
 
 CERTIFICATE_FILES: Final = {"tls_cert": "cert.pem", "tls_key": "key.pem", "tls_ca": "ca.pem"}
@@ -41,8 +40,6 @@ _PATHS_HINT: Final = (
 )
 
 TlsKind = Literal["automatic TLS", "its own certificate", "no TLS"]
-Changes = dict[str, Any]
-"""New values of settings; None removes a setting from the file."""
 
 
 def add_setup_options(parser: argparse.ArgumentParser) -> None:
@@ -65,12 +62,7 @@ def add_setup_options(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="do not use systemd; print the command that starts the node instead",
     )
-    add(
-        "--run-as",
-        metavar="USER",
-        help="user that runs the node and its jobs; a missing user is created (default: the current "
-        "service user, at first croncord with a package and otherwise root)",
-    )
+    add("--run-as", metavar="USER", help=run_as.HELP)
     add("--json", action="store_true", help="print the result as JSON")
     add = parser.add_argument_group("TLS").add_argument
     add("--no-tls", action="store_true", help="do not encrypt HTTP traffic")
@@ -101,39 +93,30 @@ class HostSetup:
         """The settings in the file."""
         self.data_dir = self._find_data_dir()
         self.node_dir = DataDir(self.data_dir)
-        self.service = None
-        if not args.no_service:
-            self.service = SystemdService(self.config_file, self.data_dir, run_as=args.run_as)
-        self.user = self.service.user if self.service else owner_of(self.data_dir)
-        self._was_running = self.is_running
-        if args.run_as is not None:
-            self._check_run_as(args.run_as)
+        self.service = None if args.no_service else SystemdService(self.config_file, self.data_dir)
+        self._user_changes = {} if args.run_as is None else self._run_as(args.run_as)
+        keeps_unit_user = self.service is not None and args.run_as is None
+        of_unit = systemd_service.unprivileged_user() if keeps_unit_user else None
+        self.user = node_user(self.data_dir, of_unit)
+        """The user that the node's files are written for."""
 
     @property
     def is_running(self) -> bool:
         """Whether the service runs or is about to restart."""
         return self.service is not None and not systemd_service.is_stopped()
 
-    @property
-    def has_chosen_user(self) -> bool:
-        """Whether an option or a drop-in, such as Ansible's, names the service user."""
-        has_drop_in = self.service is not None and drop_ins.drop_in_user() is not None
-        return self._args.run_as is not None or has_drop_in
-
-    def _files(self) -> NodeFiles:
-        return NodeFiles.of(self.present, self.data_dir, self.config_file)
-
-    def _check_run_as(self, name: str) -> None:
+    def _run_as(self, name: str) -> Changes:
+        if os.geteuid() != 0:
+            if name != user_name(os.geteuid()):
+                raise ConfigError(
+                    f"only root can set up a node for the user {name}",
+                    hint="Run the command as root, or omit --run-as.",
+                )
+            return {}
+        changes = run_as.settings_for(name)
         if self.service is not None:
-            user_change.check_change(name, self._files())
-        elif os.geteuid() == 0:
-            check_transferable(self.data_dir)
-            accounts.check_account(name, service_unit.program(), self.data_dir)
-        elif name != self.user.pw_name:
-            raise ConfigError(
-                f"only root can set up a node for the user {name}",
-                hint="Run the command as root, or omit --run-as.",
-            )
+            systemd_service.check_run_as(changes, self.config_file)
+        return changes
 
     def _read_config(self) -> dict[str, Any]:
         with _explaining_os_errors():
@@ -188,7 +171,8 @@ class HostSetup:
         """Return the settings that were given as options."""
         names = (*_SETTING_OPTIONS, *CERTIFICATE_FILES)
         changes = {name: value for name in names if (value := getattr(self._args, name))}
-        # The default data directory depends on the user.
+        changes |= self._user_changes
+        # The default data directory depends on the user, which --run-as can change to root.
         needs_path = self._args.run_as and not str(self.present.get("data_dir")).startswith("/")
         if "data_dir" in changes or not self.present or needs_path:
             changes["data_dir"] = str(self.data_dir)
@@ -233,6 +217,8 @@ class HostSetup:
     def save(self, changes: Changes) -> None:
         """Stop the node and edit its configuration, if that changes anything. Raises ConfigError."""
         values, copies = self._with_copies(changes)
+        if job_user := values.get("job_user"):
+            run_as.create_missing_user(job_user)
         if not copies and all(self.present.get(key) == it for key, it in values.items()):
             return
         self.check_can_save()
@@ -243,23 +229,9 @@ class HostSetup:
                 if path.exists():
                     note(f"Kept the previous {path.name} as {path.replace(f'{path}.old')}.")
                 write_private(path, content, owner=(self.user.pw_uid, self.user.pw_gid), mode=0o600)
-            self._write_config(values)
+            edit_config(self.config_file, values, self.user)
         self.present = self._read_config()
         note(f"Wrote {self.config_file}.")
-
-    def _write_config(self, values: Changes) -> None:
-        """Write the file, keeping its owner and mode unless that would expose a join token."""
-        path = self.config_file.resolve()
-        text = ""
-        owner = (0, self.user.pw_gid)
-        mode = 0o640
-        if path.exists():
-            text = read_text(path)
-            status = path.stat()
-            if not (values.get("join_token") and status.st_mode & 0o007):
-                owner = (status.st_uid, status.st_gid)
-                mode = status.st_mode & 0o777
-        write_private(path, _edited(text, values).encode(), owner=owner, mode=mode)
 
     def check_can_save(self) -> None:
         """Raise ConfigError if the files cannot be written, or a node runs outside the service."""
@@ -288,18 +260,10 @@ class HostSetup:
         if self.service is not None:
             systemd_service.stop()
         with _explaining_os_errors():
-            self._chown_data_dir()
+            claim_if_unused(self.data_dir, self.user)
             with acting_as(self.user), prepare_data_dir(self.data_dir):
                 self.node_dir.delete_member_stores()
                 yield
-
-    def _chown_data_dir(self) -> None:
-        """Create the data directory if needed. If it is root's or unused, give it to the node's user."""
-        self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        owner = owner_of(self.data_dir).pw_uid
-        is_available = owner == 0 or not self.node_dir.was_used
-        if os.geteuid() == 0 and self.user.pw_uid not in (0, owner) and is_available:
-            FileTransfer(self._files(), {owner}, self.user).apply()
 
     def local_client(self) -> Transport:
         """Return a client for this host's node, which must be running."""
@@ -308,46 +272,35 @@ class HostSetup:
 
     def start(self) -> str:
         """Start the service and return its status once the node is ready; empty without a service."""
-        run_as = self._args.run_as
         if self.service is None:
-            if run_as is not None:
-                self.user = user_change.change_owner(run_as, self._files())
             return ""
         if not self.is_running:
             self.check_can_save()
         self.service.install()
+        if self._user_changes and not systemd_service.is_root():
+            systemd_service.stop()
+            systemd_service.start_as_root()
         systemd_service.enable()
-        if run_as is not None:
-            user_change.change_user(run_as, self._files(), was_started=self._was_running)
-            self.user = systemd_service.existing_user()
         return systemd_service.start()
 
     def report(self, result: Mapping[str, Any], lines: list[str], next_step: str) -> None:
         """Print the result: the fields for --json, otherwise the lines and the step after the start."""
-        meaning = accounts.meaning(self.user)
-        common = {
-            "user": self.user.pw_name,
-            "user_meaning": meaning,
-            "config": str(self.config_file),
-        }
+        settings = self.settings_with({})
+        users = service_users(settings) if self.service else HostUsers.of(settings, self.user)
+        common = {**users.fields(), "config": str(self.config_file)}
         if self._args.json:
             print_json({**result, **common, "started": self.service is not None})
             return
         first, *others = lines
         echo(first)
-        if self.service is None:
-            echo(meaning)
-            echo("To change the user, stop the node and repeat this command with --run-as USER.")
-        else:
-            echo(f"croncord.service starts at boot and runs as the user {self.user.pw_name}.")
-            echo(meaning)
-            echo(accounts.HOW_TO_CHANGE)
+        if self.service is not None:
+            echo("croncord.service starts at boot.")
+        echo("\n".join(users.lines()))
         for line in others:
             echo(line)
         if self.service is None:
-            next_step = (
-                f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}"
-            )
+            starter = user_name(os.geteuid())
+            next_step = f"Start it as {starter}: croncord serve --config {self.config_file}"
         echo(next_step)
 
 
@@ -362,17 +315,6 @@ def _expanded(path: object) -> Path:
         return Path(str(path)).expanduser().absolute()
     except RuntimeError:
         raise ConfigError(f"data_dir: {path} names the home of an unknown user") from None
-
-
-def _edited(text: str, values: Changes) -> str:
-    document = tomlkit.parse(text)
-    spellings = {key.replace("-", "_"): key for key in document}
-    for name, value in values.items():
-        if value is not None:
-            document[spellings.get(name, name)] = value
-        elif name in spellings:
-            del document[spellings[name]]
-    return tomlkit.dumps(document)
 
 
 @contextlib.contextmanager

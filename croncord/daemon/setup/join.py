@@ -12,7 +12,6 @@ import tempfile
 from pathlib import Path
 from typing import Any, Final, get_args
 
-from croncord.cli.format import printable
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns, choose_common_options
 from croncord.clock import SystemClock
@@ -22,10 +21,11 @@ from croncord.daemon.cluster_entry import JoinDefaults, ask_to_join, store_answe
 from croncord.daemon.data_dir import ClusterRecord
 from croncord.daemon.joining import cluster_id_at
 from croncord.daemon.renewal import node_tls
-from croncord.daemon.setup import systemd_service, user_effects
+from croncord.daemon.setup import systemd_service
+from croncord.daemon.setup.adopted_entries import about_missing_entries
+from croncord.daemon.setup.config_edit import Changes
 from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
-    Changes,
     HostSetup,
     add_setup_options,
     tls_kind,
@@ -128,12 +128,8 @@ def join(args: argparse.Namespace) -> int:
         _check_nothing_is_lost(host)
     elif in_cluster:
         _check_is_not_another_node(host, args.name)
-    is_new_host = not host.node_dir.was_used
     answer = _join_and_store(host, _joining_changes(host, urls, token) | changes, token)
-    status = host.start()
-    if args.run_as is None:
-        _warn_about_user(host, answer.former_user, is_new_host=is_new_host)
-    _report(host, status, answer)
+    _report(host, host.start(), answer)
     return 0
 
 
@@ -230,19 +226,6 @@ def _check_is_not_another_node(host: HostSetup, name: str | None) -> None:
         )
 
 
-def _warn_about_user(host: HostSetup, former: str | None, *, is_new_host: bool) -> None:
-    user = host.user.pw_name
-    if former in (None, user):
-        return
-    # A host that returns has kept its user, even if the cluster does not know it.
-    if not former and (host.has_chosen_user or not is_new_host):
-        return
-    name = host.settings_with({}).name
-    has_service = host.service is not None
-    warning = user_effects.about_former_user(name, former or "", user, has_service=has_service)
-    note(printable(warning))
-
-
 async def _contents(host: HostSetup) -> str:
     """Return why a single-member cluster counts as used; empty if it is unused."""
     unknown = "and it is not running, so its contents cannot be checked"
@@ -287,7 +270,6 @@ def _join_and_store(host: HostSetup, changes: Changes, token: str) -> JoinAnswer
     defaults = JoinDefaults(
         has_no_role=not (host.present | changes).get("role"),
         was_worker=host.present.get("role") == "worker",
-        user="" if host.has_chosen_user else host.user.pw_name,
     )
     answer = asyncio.run(_request_admission(settings, defaults))
     is_worker = answer.role == "worker"
@@ -360,7 +342,7 @@ def _report(host: HostSetup, status: str, answer: JoinAnswer | None) -> None:
         "had_joined": had_joined,
     }
     adopted = answer.adopted_entries if answer else 0
-    if missing := user_effects.about_missing_entries(settings.name, adopted):
+    if missing := about_missing_entries(settings.name, adopted):
         host.report(result, [*lines, missing], "Next, restore them, and run: croncord doctor")
     else:
         host.report(result, lines, "Next, check the cluster on a member: croncord status")

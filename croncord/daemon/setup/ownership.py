@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from croncord.cli.own_service import unit_properties
-from croncord.config.local_files import default_data_dir
 from croncord.config.node_identity import StoredIdentity
 from croncord.daemon.data_dir import place_of
 from croncord.errors import ConfigError
@@ -49,46 +47,19 @@ def owner_of(data_dir: Path) -> pwd.struct_passwd:
         with contextlib.suppress(OSError):
             status = status_of()
             return _account(status.st_uid, status.st_gid)
+    return own_user()
+
+
+def own_user() -> pwd.struct_passwd:
     return _account(os.geteuid(), os.getegid())
 
 
-def unit_user(name: str) -> pwd.struct_passwd | None:
-    """Return the user in a unit's `User=`: root if it is empty, None if it does not exist."""
-    name = name or "0"
+def find_user(name: str) -> pwd.struct_passwd | None:
+    """Return the user with this name or ID; None if it does not exist."""
     try:
         return pwd.getpwuid(int(name)) if name.isdecimal() else pwd.getpwnam(name)
-    except KeyError:
+    except (KeyError, ValueError):
         return None
-
-
-def service_user(data_dir: Path) -> pwd.struct_passwd | None:
-    """Return the user of croncord.service, if called as root and the service uses `data_dir`."""
-    if os.geteuid() != 0:
-        return None
-    try:
-        owner = data_dir.stat().st_uid
-    except OSError:
-        owner = 0
-    is_default = data_dir == default_data_dir(os.environ)
-    if owner == 0 and not is_default:
-        return None
-    unit = unit_properties("LoadState", "User")
-    if unit.get("LoadState") != "loaded":
-        return None
-    user = unit_user(unit.get("User", ""))
-    if user is None:
-        return None
-    return user if owner == user.pw_uid or (is_default and 0 in (owner, user.pw_uid)) else None
-
-
-def other_service_user(data_dir: Path) -> pwd.struct_passwd | None:
-    """Return `service_user` if that user is not root and owns the directory."""
-    try:
-        owner = data_dir.stat().st_uid
-    except OSError:
-        return None
-    user = service_user(data_dir) if owner != 0 else None
-    return user if user and user.pw_uid == owner else None
 
 
 def check_access(data_dir: Path) -> None:

@@ -11,16 +11,27 @@ from typing import Final
 
 from croncord.cli.output import note
 from croncord.cli.own_service import own_service, unit_properties
+from croncord.config.settings import Settings
 from croncord.config.systemctl import SystemctlError, run_systemctl
-from croncord.daemon.setup import drop_ins, service_unit
-from croncord.daemon.setup.ownership import owner_of, unit_user
+from croncord.daemon.setup import service_unit
+from croncord.daemon.setup.config_edit import Changes
+from croncord.daemon.setup.ownership import find_user
+from croncord.daemon.unix_users import can_change
 from croncord.errors import ConfigError, CronCordError, NotReady
+from croncord.node.process.job_users import find_account
 from croncord.storage.private_file import write_private
+from croncord.text.os_errors import os_error_text
 
 UNIT_FILE: Final = Path("/etc/systemd/system/croncord.service")
+ROOT_DROP_IN: Final = Path("/etc/systemd/system/croncord.service.d/zz-root.conf")
+"""Its name sorts after that of any drop-in with a `User=` line, such as override.conf."""
 READY_SECONDS: Final = 120
 _QUIET_SECONDS: Final = 15
 _POLL_SECONDS: Final = 0.25
+_ALLOW_CAPABILITIES: Final = (
+    "If Ansible manages this host, run the playbook of this release. Otherwise delete the "
+    "CapabilityBoundingSet= line that `systemctl cat croncord` shows, and run `croncord service --run-as USER`."
+)
 _READY: Final = ("this node is the leader", "leader is ", "connected to ")
 """Prefixes of the status line of a ready member or worker."""
 
@@ -28,7 +39,7 @@ _READY: Final = ("this node is the leader", "leader is ", "connected to ")
 class SystemdService:
     """The service that runs a node with a given configuration file."""
 
-    def __init__(self, config_file: Path, data_dir: Path, *, run_as: str | None = None) -> None:
+    def __init__(self, config_file: Path, data_dir: Path) -> None:
         """Raise ConfigError if the service cannot be managed, or does not read that file."""
         self._config_file = config_file
         self._data_dir = data_dir
@@ -43,20 +54,16 @@ class SystemdService:
         reload_if_edited()
         if is_installed():
             check_reads(config_file)
-        self.user = owner_of(data_dir)
-        """The user that the node's files are written for, until `run_as` takes effect."""
-        if run_as is not None:
-            self.user = running_user() or self.user
-        elif _user_name() is not None:
-            self.user = existing_user()
 
     def install(self) -> None:
         """Write the unit if there is none."""
         if is_installed():
             return
         command = [*service_unit.program(), "serve", "--config", str(self._config_file)]
+        if command[1] == "-m":  # root must import nothing from a data directory of another user
+            command.insert(1, "-P")
         unit = service_unit.write_unit(
-            command, user=self.user.pw_name, directory=self._data_dir, environment={}
+            command, user="root", directory=self._data_dir, environment={}
         )
         UNIT_FILE.write_text(unit + "\n", encoding="utf-8")
         UNIT_FILE.chmod(0o644)
@@ -89,12 +96,9 @@ def _command_line() -> str:
     return found[1] if found else ""
 
 
-def program() -> list[str]:
-    """Return the command with which the service runs, or will run, this program."""
-    command = _command_line().partition(" serve")[0]
-    if not command:
-        return service_unit.program()
-    return [command] if Path(command).exists() else command.split()
+def working_directory() -> Path:
+    """Return the directory against which the service resolves relative paths."""
+    return Path("/", unit_properties("WorkingDirectory").get("WorkingDirectory", "").lstrip("!"))
 
 
 def options() -> dict[str, str]:
@@ -105,61 +109,96 @@ def options() -> dict[str, str]:
     )
     found = {name.lower(): value for name, _, value in pairs}
     # systemd prints the arguments without quotes.
-    for name, value in re.findall(r" --([a-z-]+)[ =](?!--)(.*?)(?= --|$)", _command_line()):
-        found[name.replace("-", "_")] = value
+    for option, value in re.findall(r" --([a-z-]+)(?:[ =](?!--)(.*?))?(?= --|$)", _command_line()):
+        name = option.replace("-", "_")
+        if value or name in Settings.__struct_fields__:
+            found[name] = value or "true"
+        else:
+            found[name.removeprefix("no_")] = "false"
     return found
 
 
-def _user_name() -> str | None:
-    """Return the effective `User=`; None if neither a unit nor a drop-in exists."""
-    return unit_properties("User")["User"] if is_installed() else drop_ins.drop_in_user()
+def _user_name() -> str:
+    return unit_properties("User").get("User") or "0"
 
 
-def configured_user() -> pwd.struct_passwd | None:
-    """Return the user of the service's next start; None if there is no such user."""
-    name = _user_name()
-    return None if name is None else unit_user(name)
+def is_root() -> bool:
+    """Return whether the service starts as root, as one that is yet to be installed does."""
+    user = find_user(_user_name())
+    return user is not None and user.pw_uid == 0
 
 
-def existing_user() -> pwd.struct_passwd:
-    """Like `configured_user`, but raise ConfigError."""
-    if (user := configured_user()) is None:
+def unprivileged_user() -> pwd.struct_passwd | None:
+    """Return the unit's user if it cannot switch users. Raises ConfigError if it does not exist."""
+    user = find_user(_user_name())
+    if user is None:
         raise ConfigError(
             f"croncord.service runs as the user {_user_name()}, who does not exist",
-            hint="Create the user, or choose one with --run-as.",
+            hint="Create the user, or add --run-as USER.",
         )
-    return user
+    return user if user.pw_uid != 0 or _withholds_capabilities() else None
 
 
-def running_user() -> pwd.struct_passwd | None:
-    """Return the user of the running daemon."""
-    unit = unit_properties("ActiveState", "MainPID")
-    if unit["ActiveState"] != "active":
-        return None
+def step_to_root(user: pwd.struct_passwd) -> str:
+    """Return why the unit keeps the node with this user, and how to change that."""
+    if _withholds_capabilities():
+        return f"The unit withholds CAP_SETUID or CAP_SETGID. {_ALLOW_CAPABILITIES}"
+    name = user.pw_name
+    return f"The unit has User={name}. To separate them: croncord service --run-as {name}"
+
+
+def _withholds_capabilities() -> bool:
+    allowed = unit_properties("CapabilityBoundingSet").get("CapabilityBoundingSet", "").split()
+    return is_installed() and not {"cap_setuid", "cap_setgid"} <= {*allowed}
+
+
+def check_run_as(changes: Changes, config_file: Path) -> None:
+    """Raise ConfigError if these settings would have no effect, or the unit must not become root."""
+    if _withholds_capabilities():
+        raise ConfigError(
+            "croncord.service withholds CAP_SETUID or CAP_SETGID, so the node cannot switch users",
+            hint=_ALLOW_CAPABILITIES,
+        )
+    if overridden := sorted(changes.keys() & options().keys()):
+        raise ConfigError(
+            f"croncord.service sets {overridden[0]} itself, which overrides {config_file}",
+            hint="Change or delete that option or variable with `systemctl edit --full croncord`.",
+        )
+    user = find_user(_user_name())
+    if user is None or user.pw_uid == 0:
+        return
+    command = _command_line().partition(" serve")[0]
+    program, is_module, _ = command.partition(" -m ")
+    trusted = [Path(program), config_file]
+    if is_module:
+        trusted.append(working_directory())
+    for path in trusted:
+        if path.exists() and can_change(find_account(user.pw_name), path):
+            raise ConfigError(
+                f"croncord.service cannot run as root, because the jobs of {user.pw_name} can change {path}",
+                hint="Install CronCord and its configuration file where only root can write, such as "
+                "/opt/croncord and /etc/croncord. Name them in ExecStart= with `systemctl edit --full croncord`.",
+            )
+
+
+def start_as_root() -> None:
+    """Override the `User=` of a unit, from its next start. `serve` then takes the node's files."""
+    if is_root():
+        return
     try:
-        status = Path("/proc", unit["MainPID"], "status").read_text(errors="replace")
-    except OSError:
-        return None
-    uid = status.partition("\nUid:")[2].split()[0]
-    configured = configured_user()
-    # Several names can have the same ID.
-    return configured if configured and configured.pw_uid == int(uid) else unit_user(uid)
-
-
-def may_switch_users() -> bool:
-    """Return whether the unit leaves root the capabilities to run a job as another user."""
-    allowed = unit_properties("CapabilityBoundingSet")["CapabilityBoundingSet"].split()
-    return {"cap_setuid", "cap_setgid"} <= {*allowed}
+        if not ROOT_DROP_IN.parent.exists():
+            ROOT_DROP_IN.parent.mkdir()
+            ROOT_DROP_IN.parent.chmod(0o755)
+        write_private(ROOT_DROP_IN, b"[Service]\nUser=root\n", mode=0o644)
+    except OSError as error:
+        raise ConfigError(f"cannot write {ROOT_DROP_IN}: {os_error_text(error)}") from None
+    reload_units()
+    note(f"Installed {ROOT_DROP_IN}, so that the node starts as root.")
 
 
 def is_stopped() -> bool:
     """Return whether the service neither runs nor is about to restart."""
     return unit_properties("ActiveState")["ActiveState"] in ("inactive", "failed")
-
-
-def was_started() -> bool:
-    """Return whether the service is meant to run, even if it has failed."""
-    return unit_properties("ActiveState")["ActiveState"] != "inactive"
 
 
 def is_ready() -> bool:

@@ -1,6 +1,5 @@
 """Admission of new nodes that authenticate with a join token or the cluster secret."""
 
-import shlex
 from collections.abc import Callable, Iterable
 from typing import Final
 from urllib.parse import urlsplit
@@ -105,8 +104,6 @@ class AdmissionService:
         self._check_role(opened)
         self._check_request(opened.request)
         request = opened.request
-        if former:
-            self._check_user(request, former)
         keys = None
         if request.role == "worker":
             keys = self._keys
@@ -126,7 +123,6 @@ class AdmissionService:
             worker_key=self._first_key(keys, opened) if keys else None,
             ca_with_key=self._ca_with_key() if request.tls_auto and role != "worker" else "",
             is_ephemeral=token is not None and token.ephemeral_seconds > 0,
-            former_user=former.service_user if former else None,
             adopted_entries=adopted_count(state, request.name),
         )
         return invitations.seal(opened, answer)
@@ -185,20 +181,6 @@ class AdmissionService:
         if role == "worker":
             request = msgspec.structs.replace(request, http="", raft="")
         return msgspec.structs.replace(opened, request=request)
-
-    def _check_user(self, request: JoinRequest, former: FormerNode) -> None:
-        """Reject a replacement whose jobs would run as another user, unless the user chose that."""
-        before = former.service_user
-        now = request.default_user
-        listed = self._state_client.state.nodes.get(request.name)
-        if listed and listed.up:  # `AdmitNode` rejects this as a conflict
-            return
-        if before and now and before != now:
-            raise Forbidden(
-                f"{request.name} ran as the user {before}, but would run as {now} on this host",
-                hint=f"To keep the user of its jobs, add --run-as {shlex.quote(before)}. "
-                f"To change it, add --run-as {shlex.quote(now)}.",
-            )
 
     def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
         """Return the key that was issued for this request, which may be a retry."""

@@ -37,7 +37,7 @@ def bounded_node(node: Node, now: datetime) -> Node:
     if max(map(len, (node.version, node.boot, node.tzdata))) > TEXT_CHARACTERS_MAX:
         raise Malformed("the worker's version or boot ID is too long")
     if len(node.service_user) > TEXT_CHARACTERS_MAX or not node.service_user.isprintable():
-        raise Malformed("the worker's service user is too long or has control characters")
+        raise Malformed("the worker's Unix user is too long or has control characters")
     if len(msgspec.msgpack.encode(node)) > NODE_BYTES_MAX:
         raise Malformed(f"the worker's labels exceed {NODE_BYTES_MAX} bytes")
     return replace(node, up=True, joined_at=now, changed_at=now)

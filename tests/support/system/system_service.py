@@ -5,14 +5,17 @@ import pwd
 
 import pytest
 
-from croncord.daemon.setup import ownership
+from croncord.daemon.setup import stopped_node
 
 SERVICE_USER = pwd.getpwnam("nobody")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 
 
 def install_service(directory, monkeypatch, user="nobody"):
-    """Have systemctl report a service that runs as `user`; returns its empty data directory."""
+    """Have systemctl report a service that runs as `user`; returns its empty data directory.
+
+    That directory belongs to nobody, as a package of 0.7.0 leaves it.
+    """
     directory.chmod(0o755)
     programs, data_dir = directory / "bin", directory / "data"
     programs.mkdir()
@@ -20,7 +23,8 @@ def install_service(directory, monkeypatch, user="nobody"):
     (programs / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(programs), prepend=":")
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    monkeypatch.setattr(ownership, "default_data_dir", lambda _environment: data_dir)
+    (directory / "croncord.toml").write_text(f'data_dir = "{data_dir}"\n')
+    monkeypatch.setattr(stopped_node, "SERVICE_CONFIG", directory / "croncord.toml")
     data_dir.mkdir(mode=0o700)
     os.chown(data_dir, SERVICE_USER.pw_uid, SERVICE_USER.pw_gid)
     return data_dir

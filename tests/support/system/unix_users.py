@@ -12,6 +12,12 @@ ANY_USER = JobUsers(allows_others=os.geteuid() == 0)
 """Runs scripts as the user of the tests, or as any user that they name."""
 
 
+def use_default_users(monkeypatch) -> None:
+    """Remove the settings of `conftest.py` from this process."""
+    for name in os.environ.keys() - with_default_users().keys():
+        monkeypatch.delenv(name)
+
+
 def with_default_users(environment=os.environ) -> dict[str, str]:
     """Return an environment without the settings of `conftest.py`, as users have it."""
     settings = ("CRONCORD_TRUST_EDITORS", "CRONCORD_JOB_USER", "CRONCORD_ALLOW_OTHER_USERS")

@@ -84,7 +84,7 @@ def _sentence(entry: Entry, user: str, timezone: str) -> str:
     late = ""
     if entry.jitter_seconds:
         late = f", with a random delay of up to {entry.jitter_seconds // 60} minutes"
-    caller = user or "the CronCord service user"
+    caller = user or "the node's job user"
     parts = [f"{when}{late}, {entry.shell} runs `{entry.command.strip()}` as {caller}"]
     parts.append(f"in {entry.home}" if entry.home else "in the user's home directory")
     if entry.stdin:

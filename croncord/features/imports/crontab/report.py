@@ -62,7 +62,7 @@ def _heading(crontab: Crontab, where: str) -> str:
     )
     if crontab.system or crontab.user:
         return text
-    return f"{text} They run as the CronCord service user unless you pass --user NAME."
+    return f"{text} They run as the node's job user unless you pass --user NAME."
 
 
 def print_stale(stale: Sequence[Stale], *, removed: bool) -> None:

@@ -74,7 +74,7 @@ def test_recover_ends_with_a_command_for_each_other_member(tmp_path, monkeypatch
 
 @needs_root
 @pytest.mark.parametrize("user", ["nobody", "root"])
-def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
+def test_root_recovers_as_the_user_that_has_used_the_directory(monkeypatch, user):
     with fast_directory() as here:
         data_dir = install_service(here, monkeypatch, user)
         with acting_as(SERVICE_USER):
@@ -87,5 +87,5 @@ def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
         monkeypatch.setattr(recover, "stand_alone", lambda *_: writers.append(os.geteuid()))
         assert main(["cluster", "recover", "--data-dir", str(data_dir), "--yes"]) == 0
         assert DataDir(data_dir).record().lost == ("n2", "n3")
-        assert writers == [0 if user == "root" else SERVICE_USER.pw_uid]
-        assert owners(data_dir) == {SERVICE_USER.pw_uid, *writers}
+        assert writers == [SERVICE_USER.pw_uid]
+        assert owners(data_dir) == {SERVICE_USER.pw_uid}

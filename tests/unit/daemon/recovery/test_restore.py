@@ -18,7 +18,6 @@ from croncord.cli.parser import Parser
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import join_token_commands
 from croncord.daemon.recovery.unpack import check_backup
-from croncord.daemon.setup import stopped_node
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.node_model import Node
@@ -322,22 +321,22 @@ async def test_the_old_secret_is_kept_unless_a_new_one_is_requested(here, option
 
 @needs_root
 @pytest.mark.parametrize("was_moved_away", [False, True])
-async def test_root_restores_private_files_for_the_service_user(
-    here, monkeypatch, capsys, was_moved_away
+@pytest.mark.parametrize(("user", "uid"), [("", 0), ("nobody", SERVICE_USER.pw_uid)])
+async def test_root_restores_private_files_for_the_user_of_the_unit(
+    here, monkeypatch, capsys, was_moved_away, user, uid
 ):
     home = here / "root"
     home.mkdir(mode=0o700)
     file, *_ = await taken(home, secret=True)
     (home / "secret").touch(mode=0o600)
     (home / "secret").write_text(SECRET)
-    data_dir = install_service(here, monkeypatch)
+    data_dir = install_service(here, monkeypatch, user)
     (here / "croncord.toml").write_text(f'name = "m1"\ndata_dir = "{data_dir}"')
-    monkeypatch.setattr(stopped_node, "SERVICE_CONFIG", here / "croncord.toml")
     if was_moved_away:
         data_dir.rmdir()
     words = ["cluster", "restore", str(file), "--old-secret-file", str(home / "secret")]
     assert await _in_thread(main, words) == 0
-    assert owners(data_dir) == {SERVICE_USER.pw_uid}
+    assert owners(data_dir) == {uid}
     assert os.geteuid() == 0
     assert DataDir(data_dir).secret() == SECRET.encode()
     assert "start m1 as the first member:\n  croncord cluster init\n" in capsys.readouterr().err
@@ -349,7 +348,9 @@ async def test_restore_loads_no_module_while_it_acts_as_another_user(here):
     file, *_ = await taken(here)
     here.chmod(0o755)
     (here / "data").mkdir(mode=0o700)
-    os.chown(here / "data", 54321, 54321)
+    (here / "data/lock").touch()
+    for path in (here / "data", here / "data/lock"):
+        os.chown(path, 54321, 54321)
     program = (
         "import os, sys; from croncord.__main__ import main\n"
         "sys.addaudithook(lambda event, it: event == 'import' and os.geteuid() and os._exit(9))\n"
@@ -359,18 +360,6 @@ async def test_restore_loads_no_module_while_it_acts_as_another_user(here):
     for options in ([], ["--replace-data", "--dry-run"], ["--replace-data"]):
         await _in_thread(subprocess.check_call, [sys.executable, "-c", program, *words, *options])
     assert owners(here / "data") == {54321}
-
-
-@needs_root
-async def test_restore_refuses_a_directory_that_the_service_could_not_use(
-    here, monkeypatch, capsys
-):
-    file, *_ = await taken(here)
-    data_dir = install_service(here, monkeypatch)
-    os.chown(data_dir, 0, 0)
-    assert await _in_thread(restore, here, file) == 2
-    assert f"chown -R nobody: {data_dir}" in capsys.readouterr().err
-    assert not list(data_dir.iterdir())
 
 
 def test_join_token_commands_reproduce_roles_labels_and_reservations():

@@ -18,6 +18,7 @@ from tests.support.backend.peer_server import free_port
 from tests.support.backend.services import fast_directory
 from tests.support.certificates import NOW, expired, write_files
 from tests.support.system.system_service import SERVICE_USER, install_service, needs_root
+from tests.support.system.unix_users import use_default_users
 
 
 @pytest.fixture
@@ -123,6 +124,7 @@ def test_a_start_that_may_succeed_later_exits_with_75(settings, tmp_path, capfd)
 
 @pytest.fixture
 def service_dir(monkeypatch):
+    use_default_users(monkeypatch)
     with fast_directory() as directory:
         yield install_service(directory, monkeypatch)
 
@@ -168,7 +170,23 @@ def test_a_service_that_runs_as_root_may_use_the_directory_of_the_package(monkey
     with fast_directory() as directory:
         data_dir = install_service(directory, monkeypatch, user="root")
         (data_dir / "raft").mkdir(mode=0o700)
+        (data_dir / "address").touch(mode=0o600)
         assert serve_in(data_dir, "--check-config") == 0
+
+
+@needs_root
+@pytest.mark.parametrize("setting", ["job-user", "helper-user"])
+def test_a_missing_user_is_reported_and_not_created(settings, tmp_path, capsys, setting):
+    assert check(settings, f"--{setting}", "no-such-user") == 78
+    assert "the user no-such-user does not exist" in capsys.readouterr().err
+    assert check(settings, f"--{setting}", "nobody") == 0
+    assert not (tmp_path / "data").exists()
+
+
+@needs_root
+def test_a_unit_of_another_user_cannot_have_a_job_user(service_dir, capfd):
+    assert serve_in(service_dir, "--check-config", "--job-user=daemon") == 78
+    assert "runs as nobody and cannot switch users" in capfd.readouterr().err
 
 
 def test_all_reasons_are_reported_at_once_also_as_json(settings, capsys):

@@ -12,9 +12,10 @@ import pytest
 from croncord.__main__ import main
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.setup import cluster_init, service_unit
+from croncord.daemon.setup import cluster_init
 from croncord.daemon.setup.host import HostSetup
 from croncord.daemon.setup.join import _joining_changes
+from croncord.daemon.setup.ownership import acting_as
 from croncord.errors import ConfigError, Unauthenticated
 from croncord.node.vault import SecretVault
 from croncord.protocol.join import JoinAnswer, JoinRequest, ca_fingerprint
@@ -191,9 +192,15 @@ def test_joining_drops_the_settings_of_the_previous_cluster(tmp_path, url, has_p
 
 
 @needs_root
-def test_root_gives_the_secret_and_its_own_certificate_to_the_node_user(tmp_path, init):
+@pytest.mark.parametrize(("was_used", "uid"), [(False, 0), (True, SERVICE_USER.pw_uid)])
+def test_the_secret_and_certificate_are_roots_unless_another_user_has_run_the_node(
+    tmp_path, init, was_used, uid
+):
     (tmp_path / "data").mkdir(mode=0o700)
     os.chown(tmp_path / "data", SERVICE_USER.pw_uid, SERVICE_USER.pw_gid)
+    if was_used:
+        with acting_as(SERVICE_USER):
+            (tmp_path / "data/lock").touch()
     tls = tmp_path / "made"
     main(["cluster", "init-tls", "--dir", str(tls), "--name", "n1", "--host", "10.0.0.1"])
     files = ["--tls-cert", tls / "n1/cert.pem", "--tls-key", tls / "n1/key.pem"]
@@ -204,8 +211,8 @@ def test_root_gives_the_secret_and_its_own_certificate_to_the_node_user(tmp_path
     config = config_of(tmp_path)
     assert (config["tls_key"], "tls_auto" in config) == (str(tmp_path / "etc/key.pem"), False)
     key = (tmp_path / "etc/key.pem").stat()
-    assert (key.st_uid, key.st_mode & 0o777) == (SERVICE_USER.pw_uid, 0o600)
-    assert owners(tmp_path / "data") == {SERVICE_USER.pw_uid}
+    assert (key.st_uid, key.st_mode & 0o777) == (uid, 0o600)
+    assert owners(tmp_path / "data") == {uid}
 
 
 @pytest.mark.parametrize(
@@ -268,12 +275,31 @@ def test_a_token_that_was_cut_off_in_its_fingerprint_is_incomplete(length):
 
 
 @needs_root
-@pytest.mark.heavy
-def test_init_gives_the_node_to_the_chosen_user_and_says_what_that_means(
-    tmp_path, init, monkeypatch
-):
-    monkeypatch.setattr(service_unit, "program", lambda: ["/bin/true"])
-    assert "Jobs may name any user" in init().out
+def test_run_as_only_writes_settings_and_says_what_they_mean(tmp_path, init):
+    assert "Jobs run as the user croncord. Other users are not allowed." in init().out
     result = json.loads(init("--run-as", "nobody", "--json").out)
-    assert (result["user"], owners(tmp_path / "data")) == ("nobody", {SERVICE_USER.pw_uid})
+    assert (result["user"], result["exposure"], owners(tmp_path / "data")) == ("nobody", None, {0})
     assert result["user_meaning"] in init().out
+    assert "user nobody. Admins and grants may choose" in init("--run-as", "root").out
+    config = config_of(tmp_path)
+    assert (config["job_user"], config["allow_other_users"]) == ("nobody", True)
+
+
+@needs_root
+def test_the_group_of_a_former_package_loses_the_configuration_file(tmp_path, init):
+    config = tmp_path / "etc/croncord.toml"
+    config.parent.mkdir()
+    config.touch(mode=0o644)
+    os.chown(config, 0, SERVICE_USER.pw_gid)
+    init()
+    assert (config.stat().st_gid, config.stat().st_mode & 0o007) == (0, 0)
+
+
+@needs_root
+def test_an_ordinary_user_can_only_name_itself(tmp_path, init):
+    os.chown(tmp_path, SERVICE_USER.pw_uid, SERVICE_USER.pw_gid)
+    init("--run-as", "rot", status=2)  # imports what that user may be unable to read
+    with acting_as(SERVICE_USER):
+        assert "only root" in init("--run-as", "root", status=2).err
+        assert "Start it as nobody" in init("--run-as", "nobody").out
+    assert "job_user" not in config_of(tmp_path)

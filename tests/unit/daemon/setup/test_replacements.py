@@ -1,4 +1,4 @@
-"""A node that replaces another gets its role and service user, through `join-token` and `join`."""
+"""A node that replaces another gets its role and Unix users, through `join-token` and `join`."""
 
 import asyncio
 import os
@@ -11,8 +11,8 @@ import pytest
 
 from croncord.__main__ import main
 from croncord.daemon.data_dir import DataDir
+from croncord.daemon.setup import adopted_entries
 from croncord.daemon.setup import join as join_command
-from croncord.daemon.setup import service_unit, user_effects
 from croncord.daemon.setup.host import HostSetup
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
@@ -21,6 +21,7 @@ from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.backend.workers import join
 from tests.support.builders import node
 from tests.support.state.adoption_records import set_adoption
+from tests.support.system.system_service import needs_root
 from tests.support.web.api_client import api_client
 
 pytestmark = pytest.mark.heavy
@@ -72,8 +73,7 @@ def options_of(token):
 
 
 @pytest.fixture
-async def site(capsys, monkeypatch):
-    monkeypatch.setattr(service_unit, "program", lambda: ["/bin/true"])
+async def site(capsys):
     with fast_directory() as path:
         (path / "cluster").mkdir()
         backend = await Backend.open(path / "cluster")
@@ -143,45 +143,33 @@ async def test_a_program_that_asks_for_a_member_gets_one(site):
     assert "as a member" in (await site.join(await site.token(name="w1"), "--name", "w1")).out
 
 
-async def test_another_user_is_refused_before_the_token_is_used_and_can_be_confirmed(site):
-    await site.lose("w1", user="batch", is_removed=True)
-    token = await site.token(role="worker")
-    error = (await site.join(token, "--name", "w1", status=2)).err
-    assert f"w1 ran as the user batch, but would run as {OWN_USER}" in error
-    assert "add --run-as batch" in error
-    assert "w1" not in site.nodes
-    assert not site.config.exists()
-    assert "warning" not in (await site.join(token, "--name", "w1", "--run-as", OWN_USER)).err
+@needs_root
+@pytest.mark.parametrize(
+    ("user", "settings"),
+    [
+        ("root", {"allow_other_users": True}),
+        ("nobody", {"job_user": "nobody", "allow_other_users": False}),
+    ],
+)
+async def test_the_printed_command_gives_the_host_the_former_users(site, user, settings):
+    await site.lose("w1", user=user)
+    token = await site.token(name="w1", keeps_role=True)
+    await site.join(token, *options_of(token))
+    assert settings.items() <= tomllib.loads(site.config.read_text()).items()
 
 
-async def test_the_user_of_a_drop_in_is_kept_with_a_warning(site, monkeypatch):
-    monkeypatch.setattr(HostSetup, "has_chosen_user", True)
-    await site.lose("w1", user="batch")
-    printed = await site.join(await site.token(name="w1", role="worker"), "--name", "w1")
-    assert "warning: the previous w1 ran as the user batch" in printed.err
-
-
-async def test_a_worker_of_a_pool_replaces_no_node(site):
-    await site.lose("w1", user="batch", is_removed=True)
-    printed = await site.join(await site.token(reusable=True), "--name", "w1")
-    assert "warning" not in printed.err
-
-
-async def test_a_new_host_is_warned_if_the_former_user_is_unknown(site):
+async def test_a_token_says_that_the_former_user_is_unknown(site):
     await site.lose("w1", user="")
     token = await site.token(name="w1", keeps_role=True)
     assert "add --run-as root" in token.replaces.summary(token)
     assert "pass --only-for or --label" in token.replaces.summary(token)
-    assert "ran as an unknown user" in (await site.join(token, *options_of(token))).err
-    token = await site.token(name="w1", keeps_role=True)
-    assert "unknown user" not in (await site.join(token, *options_of(token))).err
 
 
 @pytest.mark.parametrize("marked", [0, 1])
 async def test_a_host_without_the_adopted_entries_is_told_to_restore_them(
     site, monkeypatch, marked
 ):
-    monkeypatch.setattr(user_effects, "marked_entries", lambda: marked)
+    monkeypatch.setattr(adopted_entries, "marked_entries", lambda: marked)
     await site.lose("w1")
     state, job = site.backend.replica.state, await site.backend.job()
     await site.backend.do(set_adoption(state, job.id, site.backend.clock.now(), node="w1"))

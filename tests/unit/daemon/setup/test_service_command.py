@@ -1,66 +1,67 @@
-"""`croncord service --run-as`, with real files and a simulated systemd."""
+"""`croncord service`, and the unit of `cluster init`, with real files and a simulated systemd."""
 
 import json
 import os
-import pwd
 import re
+import tomllib
 
 import pytest
 
 from croncord.__main__ import main
-from croncord.daemon.setup import drop_ins, systemd_service, user_change, user_effects
-from croncord.errors import CronCordError
+from croncord.daemon.setup import run_as as run_as_module
+from croncord.daemon.setup import service_command, service_unit, systemd_service
+from croncord.daemon.unix_users import UserDefaults, store_user_defaults
 from tests.support.backend.services import fast_directory
-from tests.support.system.fake_systemd import FakeSystemd
-from tests.support.system.system_service import needs_root, owners
+from tests.support.system.system_service import SERVICE_USER, needs_root, owners
 
 pytestmark = [needs_root, pytest.mark.heavy]
 
-NOBODY = pwd.getpwnam("nobody").pw_uid
-
 
 class Systemd:
-    """A unit whose user is root, with drop-ins, and a node that runs."""
+    """A unit with drop-ins, and a node that runs."""
 
     def __init__(self, directory):
         self.data, self.config = directory / "data", directory / "croncord.toml"
         self.drop_ins = directory / "croncord.service.d"
-        self.program, self.capabilities = "/bin/true", "cap_setgid cap_setuid"
-        self.daemon_user, self.failing_user, self.starts = "root", None, 0
+        self.command = f"/bin/true serve --config {self.config}"
+        self.capabilities = "cap_setgid cap_setuid"
+        self.is_active, self.starts = True, 0
         self.drop_ins.mkdir()
         (self.data / "raft").mkdir(parents=True)
-        self.config.write_text(f'data_dir = "{self.data}"\n')
+        self.config.write_text(f'# ours\ndata_dir = "{self.data}"\n')
 
     def user(self):
         text = "".join(path.read_text() for path in sorted(self.drop_ins.glob("*.conf")))
-        return ["root", *re.findall(r"^User=(.*)", text, re.MULTILINE)][-1]
+        return ["", *re.findall(r"^User=(.*)", text, re.MULTILINE)][-1]
 
     def properties(self, *_names):
         return {
             "LoadState": "loaded",
             "NeedDaemonReload": "no",
-            "ActiveState": "active" if self.daemon_user else "inactive",
-            "SubState": "",
+            "ActiveState": "active" if self.is_active else "inactive",
             "StatusText": "this node is the leader",
             "User": self.user(),
-            "ExecStart": f"{{ argv[]={self.program} serve --config {self.config} ; pid=0 }}",
+            "WorkingDirectory": str(self.data),
+            "ExecStart": f"{{ argv[]={self.command} ; pid=0 }}",
             "CapabilityBoundingSet": self.capabilities,
         }
 
     def systemctl(self, verb, *_arguments):
-        if verb == "stop":
-            self.daemon_user = None
-        elif verb == "start":
-            if self.user() == self.failing_user:
-                raise CronCordError("croncord.service failed to start")
-            self.daemon_user, self.starts = self.user(), self.starts + 1
+        if verb in ("start", "stop"):
+            self.is_active = verb == "start"
+            self.starts += self.is_active
 
-    def running_user(self):
-        return pwd.getpwnam(self.daemon_user) if self.daemon_user else None
+    def give_data_to_nobody(self):
+        for path in (self.data, self.data / "raft"):
+            os.chown(path, SERVICE_USER.pw_uid, SERVICE_USER.pw_gid)
 
-    def state(self):
-        files = {path.name: path.read_text() for path in self.drop_ins.iterdir()}
-        return self.daemon_user, owners(self.data), files
+    def run_as_nobody(self):
+        self.give_data_to_nobody()
+        (self.drop_ins / "override.conf").write_text("[Service]\nUser=nobody\n")
+
+    def settings(self):
+        settings = tomllib.loads(self.config.read_text())
+        return {name: value for name, value in settings.items() if name != "data_dir"}
 
 
 @pytest.fixture
@@ -70,124 +71,156 @@ def host(monkeypatch):
         systemd = Systemd(directory)
         monkeypatch.setattr(systemd_service, "unit_properties", systemd.properties)
         monkeypatch.setattr(systemd_service, "_systemctl", systemd.systemctl)
-        monkeypatch.setattr(systemd_service, "running_user", systemd.running_user)
-        monkeypatch.setattr(drop_ins, "DROP_IN", systemd.drop_ins / "10-user.conf")
-        monkeypatch.setattr(user_change, "PENDING", systemd.drop_ins / "10-user.pending")
-        monkeypatch.setattr(user_change, "LOCK", directory / "lock")
-        monkeypatch.setattr(user_change, "SCRIPT_SECONDS", 0)
-        monkeypatch.setattr(user_change, "_POLL_SECONDS", 0)
-        monkeypatch.setattr(user_effects, "about_jobs", lambda *_: ())
+        monkeypatch.setattr(systemd_service, "ROOT_DROP_IN", systemd.drop_ins / "zz-root.conf")
+        monkeypatch.setattr(service_command, "marked_entries", lambda: 0)
         yield systemd
 
 
 @pytest.fixture
-def run_as(capsys):
-    def run(user, status=0):
-        assert main(["service", "--json", f"--run-as={user}"]) == status, capsys.readouterr()
+def service(capsys):
+    def run(*options, status=0):
+        assert main(["service", *options]) == status, capsys.readouterr()
         return capsys.readouterr()
 
     return run
 
 
-def test_a_change_replaces_the_drop_in_and_a_repetition_does_nothing(host, run_as):
-    drop_ins.DROP_IN.write_text("[Service]\nUser=root\nKeyringMode=private\n")
-    (host.drop_ins / "override.conf").write_text("[Service]\nUser=root\nNice=1\n")
-    printed = run_as("nobody")
-    assert "also set KeyringMode" in printed.err
-    assert "Commented out User=" in printed.err
-    assert "Every job runs as nobody" in json.loads(printed.out)["user_meaning"]
-    files = {
-        "10-user.conf": "[Service]\nUser=nobody\n",
-        "override.conf": "[Service]\n# User=root\nNice=1\n",
-    }
-    assert host.state() == ("nobody", {NOBODY}, files)
-    assert not json.loads(run_as("nobody").out)["changed"]
-    assert host.starts == 1
+@pytest.fixture
+def run_as(service):
+    return lambda user: json.loads(service("--json", f"--run-as={user}").out)
 
 
-@pytest.mark.parametrize("is_adopted", [False, True])
-def test_leaving_root_warns_of_adopted_entries(host, run_as, monkeypatch, tmp_path, is_adopted):
-    timers = FakeSystemd(tmp_path, monkeypatch)
-    timers.add()
-    if is_adopted:
-        timers.send(timers.order())
-    monkeypatch.setattr(user_effects, "Machine", lambda _: timers.machine)
-    assert ("adopted cron jobs and timers (1)" in run_as("nobody").err) == is_adopted
+@pytest.fixture
+def refusal(host, service):
+    def run(user):
+        before = host.config.read_text(), host.user()
+        error = service(f"--run-as={user}", status=2).err
+        assert (host.config.read_text(), host.user(), host.starts) == (*before, 0)
+        return error
+
+    return run
 
 
-def test_a_user_at_a_terminal_is_asked_before_adopted_entries_lose_root(host, run_as, monkeypatch):
-    monkeypatch.setattr(user_effects, "about_adopted_entries", lambda *_: "warning")
-    monkeypatch.setattr("croncord.daemon.setup.service_command.can_ask", lambda: True)
-    monkeypatch.setattr("croncord.daemon.setup.service_command.ask", lambda _: False)
-    before = host.state()
-    assert "was not changed" in run_as("nobody", 2).err
-    assert host.state() == before
+@pytest.mark.usefixtures("host")
+def test_a_new_host_has_the_default_job_user_and_no_others(service):
+    assert service().out == (
+        "Jobs run as the user croncord. Other users are not allowed.\n"
+        "To allow them: croncord service --run-as root\n"
+    )
 
 
-def test_a_failed_start_is_undone(host, run_as):
-    (host.drop_ins / "override.conf").write_text("[Service]\nUser=root\n")
-    before, host.failing_user = host.state(), "nobody"
-    assert "failed to start" in run_as("nobody", 1).err
-    assert host.state() == before
+def test_root_allows_other_users_and_a_repetition_does_nothing(host, run_as):
+    result = run_as("root")
+    assert (result["user"], result["job_user"], result["changed"]) == ("root", "croncord", True)
+    assert host.settings() == {"allow_other_users": True}
+    assert host.config.read_text().startswith("# ours")
+    assert not run_as("root")["changed"]
+    assert (host.starts, list(host.drop_ins.iterdir())) == (1, [])
+
+
+def test_another_name_sets_the_job_user_and_allows_no_others(host, run_as):
+    run_as("root")
+    assert run_as("nobody")["user"] == "nobody"
+    assert host.settings() == {"job_user": "nobody", "allow_other_users": False}
+    assert owners(host.data) == {0}
+
+
+def test_a_missing_user_is_created(host, run_as, monkeypatch):
+    created = []
+    monkeypatch.setattr(run_as_module, "create_job_user", created.append)
+    run_as("quarterly")
+    assert created == [host.settings()["job_user"]] == ["quarterly"]
+
+
+def test_a_default_that_is_in_effect_is_not_written_because_0_7_0_would_reject_it(host, run_as):
+    store_user_defaults(host.data, UserDefaults(allow_other_users=True))
+    assert not run_as("root")["changed"]
+    assert (host.settings(), host.starts) == ({}, 0)
+
+
+@pytest.mark.usefixtures("host")
+def test_forbidding_other_users_warns_of_adopted_entries(service, monkeypatch):
+    monkeypatch.setattr(service_command, "marked_entries", lambda: 2)
+    assert "adopted" not in service("--run-as=root").err
+    assert "adopted cron jobs and timers (2)" in service("--run-as=nobody").err
 
 
 def test_a_stopped_service_stays_stopped(host, run_as):
-    host.daemon_user = None
-    assert not json.loads(run_as("nobody").out)["started"]
-    assert (host.starts, host.user(), owners(host.data)) == (0, "nobody", {NOBODY})
+    host.is_active = False
+    assert not run_as("nobody")["started"]
+    assert (host.starts, host.settings()["job_user"]) == (0, "nobody")
 
 
-@pytest.mark.parametrize("is_unit_edited", [False, True])
-def test_a_running_script_keeps_its_user(host, run_as, monkeypatch, is_unit_edited):
-    monkeypatch.setattr(user_change, "running_shims", lambda _runs: ["shim"])
-    if is_unit_edited:
-        drop_ins.DROP_IN.write_text("[Service]\nUser=nobody\n")
-    assert "croncord node drain" in run_as("nobody", 6).err
-    assert host.state()[:2] == ("root", {0})
+def test_a_key_that_the_job_user_can_read_is_named(host, service):
+    key = host.config.with_name("secret")
+    key.touch(mode=0o600)
+    os.chown(key, SERVICE_USER.pw_uid, 0)
+    host.command += f" --job-user nobody --trust-editors --secret-file {key}"
+    assert f"because nobody can read {key}" in service().out
 
 
-def test_artifacts_that_only_root_can_read_are_stored_first(host, run_as):
-    run = host.data / "runs/a.1"
-    (run / "files").mkdir(parents=True)
-    (run / "order").write_text(json.dumps({"uid": 1, "user": "daemon", "files": f"{run}/files"}))
-    (run / "files/report").touch()
-    assert "artifacts of a run as daemon" in run_as("nobody", 6).err
-    (run / "packed").touch()
-    run_as("nobody")
+def test_a_node_of_another_user_is_separated_at_level_8(host, service, run_as):
+    host.give_data_to_nobody()
+    assert "begin at feature level 8" in service().out
+    assert not run_as("nobody")["changed"]
 
 
-def test_an_interrupted_change_is_completed_even_for_another_user(host, run_as):
-    user_change.PENDING.write_text(json.dumps({"former": [0, 1], "was_started": True}))
-    host.daemon_user = None
-    os.chown(host.data / "raft", 1, 1)
-    run_as("root")
-    assert host.state() == ("root", {0}, {"10-user.conf": "[Service]\nUser=root\n"})
+def test_a_unit_of_another_user_stays_until_it_is_converted(host, service, run_as):
+    host.run_as_nobody()
+    assert "To separate them: croncord service --run-as nobody" in service().out
+    assert run_as("nobody")["changed"]
+    assert (host.user(), host.starts, owners(host.data)) == ("root", 1, {SERVICE_USER.pw_uid})
+    assert not run_as("nobody")["changed"]
 
 
-def test_root_without_capabilities_is_refused_before_the_node_stops(host, run_as):
-    run_as("nobody")
+def test_a_unit_without_capabilities_is_refused(host, service, refusal):
+    host.run_as_nobody()
     host.capabilities = ""
-    assert "CAP_SETUID" in run_as("root", 2).err
-    assert (host.daemon_user, host.starts) == ("nobody", 1)
+    assert "CapabilityBoundingSet=" in refusal("root")
+    assert "withholds CAP_SETUID" in service().out
 
 
-def test_a_program_that_only_root_can_execute_is_refused(host, run_as):
-    host.data.chmod(0o700)
-    host.program = host.data / "croncord"
-    host.program.symlink_to("/bin/true")
-    assert "nobody cannot execute" in run_as("nobody", 2).err
-    assert (host.daemon_user, host.starts) == ("root", 0)
+@pytest.mark.parametrize("program", ["{data}/croncord", "/bin/true -m croncord"])
+def test_root_does_not_start_a_program_that_jobs_can_change(host, refusal, program):
+    host.run_as_nobody()
+    (host.data / "croncord").touch()
+    host.command = host.command.replace("/bin/true", program.format(data=host.data))
+    assert f"nobody can change {host.data}" in refusal("nobody")
 
 
-def test_a_data_directory_that_depends_on_the_user_is_refused(host, run_as):
-    host.config.write_text("")
-    assert "Set data_dir" in run_as("nobody", 2).err
+def test_a_data_directory_that_depends_on_the_user_is_refused(host, refusal):
+    host.run_as_nobody()
+    host.config.write_text('data_dir = "."')
+    assert "Set data_dir" in refusal("nobody")
+
+
+@pytest.mark.parametrize(
+    ("user", "options"), [("root", "--allow-other-users"), ("nobody", "--job-user nobody")]
+)
+def test_a_unit_without_a_configuration_file_is_told_the_option(host, refusal, user, options):
+    host.command = f"/bin/true serve --data-dir {host.data}"
+    assert f"Add {options}" in refusal(user)
+
+
+def test_an_option_of_the_unit_that_overrides_the_file_is_named(host, refusal):
+    host.command += " --no-allow-other-users --name n1"
+    assert "sets allow_other_users itself" in refusal("root")
 
 
 @pytest.mark.parametrize(
     ("name", "error"),
     [("rot", "did you mean root"), ("", "not a valid name"), ("a\nGroup=0", "not a valid name")],
 )
-def test_a_mistyped_user_is_not_created(host, run_as, name, error):
-    assert error in run_as(name, 2).err
-    assert host.state() == ("root", {0}, {})
+def test_a_mistyped_user_is_not_created(refusal, name, error):
+    assert error in refusal(name)
+
+
+def test_an_installed_unit_is_roots_even_for_the_node_of_another_user(host, monkeypatch):
+    host.give_data_to_nobody()
+    unit = host.config.with_name("croncord.service")
+    monkeypatch.setattr(systemd_service, "UNIT_FILE", unit)
+    monkeypatch.setattr(systemd_service, "is_installed", lambda: False)
+    monkeypatch.setattr(service_unit, "program", lambda: ["/bin/python", "-m", "croncord"])
+    systemd_service.SystemdService(host.config, host.data).install()
+    assert "\nUser=root\n" in unit.read_text()
+    assert "ExecStart=/bin/python -P -m croncord serve" in unit.read_text()
