@@ -16,9 +16,8 @@ from croncord.config.systemctl import SystemctlError, run_systemctl
 from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.config_edit import Changes
 from croncord.daemon.setup.ownership import find_user
-from croncord.daemon.unix_users import can_change
 from croncord.errors import ConfigError, CronCordError, NotReady
-from croncord.node.process.job_users import find_account
+from croncord.node.process.job_users import can_change, find_account
 from croncord.storage.private_file import write_private
 from croncord.text.os_errors import os_error_text
 

@@ -21,6 +21,7 @@ from croncord.domain.capabilities import (
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobRights, JobSpec, join_names
 from croncord.domain.runs.placement import matches
+from croncord.domain.source_model import is_same_definition
 from croncord.errors import FieldError, Invalid
 from croncord.protocol.report_index import index_of
 from croncord.protocol.unix_users import UserFault, exposed
@@ -56,10 +57,18 @@ def require_definition(
         return replace(old.rights, needs_own_user=needs_own_user)
     had = old.trusted_tags if old is not None else ()
     foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))
-    needs_own_user = caller.user_right(spec) is not UserRight.PRIVILEGED
+    needs_own_user = _needs_own_user(caller, spec, old)
     if needs_own_user and not spec.heartbeat:
         _require_unexposed_node(cluster, caller, spec)
     return JobRights(needs_own_user=needs_own_user, foreign_tags=tuple(foreign))
+
+
+def _needs_own_user(caller: Caller, spec: JobSpec, old: Job | None) -> bool:
+    if caller.user_right(spec) is UserRight.PRIVILEGED:
+        return False
+    if old is not None and is_same_definition(old.spec, spec):  # it adds no code of the caller
+        return old.rights.needs_own_user
+    return True
 
 
 def require_grant(cluster: StateClient, caller: Caller, spec: JobSpec) -> None:

@@ -1,5 +1,6 @@
 """Tags, Unix users and dependencies give a team no more access than its grants do."""
 
+import dataclasses
 from datetime import timedelta
 
 import msgspec
@@ -13,12 +14,14 @@ from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery, WhyQuery
 from croncord.operations.runs import RunKill
+from croncord.protocol.unix_users import UnixUsers
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
 from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.jobs.why import WhyService
 from tests.support.backend.services import ADMIN, OPERATOR
 
+OF_EDITOR = JobRights(needs_own_user=True)
 BOTH = ["team-a", "team-b"]
 
 
@@ -91,7 +94,7 @@ async def test_job_that_an_admin_shared_keeps_its_secret_when_either_team_edits(
     await put_secret(backend, tags=["team-b"])
     await jobs.create(ADMIN, fields(secrets=["DB"], tags=BOTH))
     await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
-    assert saved(backend).rights == JobRights()
+    assert saved(backend).rights == OF_EDITOR
 
 
 async def test_foreign_tag_counts_once_its_team_saves_the_job(backend, jobs):
@@ -99,7 +102,7 @@ async def test_foreign_tag_counts_once_its_team_saves_the_job(backend, jobs):
     await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
     assert saved(backend).rights.foreign_tags == ("team-b",)
     await jobs.patch(TEAM_B, "grab", {"user": "b"})
-    assert saved(backend).rights == JobRights()
+    assert saved(backend).rights == OF_EDITOR
 
 
 async def test_foreign_tag_inherits_no_secret_parameter(backend, jobs):
@@ -150,7 +153,7 @@ async def test_moving_the_upstream_job_suspends_the_dependency(backend, jobs):
         await jobs.patch(ADMIN, "export", {"after": [{"job": "grab"}]})
     await jobs.delete(TEAM_B, "export")
     await jobs.patch(TEAM_A, "grab", {"description": ""})
-    assert (saved(backend).spec.after, saved(backend).rights) == ((), JobRights())
+    assert (saved(backend).spec.after, saved(backend).rights) == ((), OF_EDITOR)
 
 
 @pytest.mark.usefixtures("workflow")
@@ -210,49 +213,71 @@ async def test_join_does_not_start_without_its_deleted_upstream_job(backend, job
 # Unix users
 
 
-@pytest.fixture
-def daemon_users(backend):
+def expose(backend, *names):
     idle = dict.fromkeys((it.name for it in msgspec.structs.fields(Vitals) if it.required), 0)
+    users = UnixUsers(own="ada", exposure="jobs run as ada like the node itself")
     backend.node_reports = [
         NodeReport(
-            vitals=Vitals(**idle | {"name": name, "daemon_user": user}),
-            age_seconds=0,
-            clock_offset_ms=0,
+            vitals=Vitals(**idle | {"name": name, "users": users}), age_seconds=0, clock_offset_ms=0
         )
-        for name, user in (("n1", "root"), ("n2", "croncord"))
+        for name in names
     ]
 
 
-@pytest.mark.usefixtures("daemon_users")
-@pytest.mark.parametrize("user", ["", "root", "croncord"])
-@pytest.mark.parametrize("more", [(), (Grant(),)])
-async def test_daemon_user_and_root_require_a_grant_that_names_them(backend, jobs, user, more):
+@pytest.mark.parametrize("user", ["root", "deploy"])
+@pytest.mark.parametrize("caller", [OPERATOR, operator("team-a"), operator("team-a", Grant())])
+async def test_another_user_requires_a_grant_that_names_it(backend, jobs, user, caller):
     for attempt in (jobs.create, backend.services.get(JobTestService).start):
-        with pytest.raises(Forbidden) as refused:
-            await attempt(operator("team-a", *more), fields(user=user))
-        assert "run_as" in refused.value.hint
-    (error,) = (
-        await jobs.checks.validate(operator("team-a", *more), JobFields(body=fields(user=user)))
-    ).errors
+        with pytest.raises(Forbidden, match=f"not allowed to run a job as {user}"):
+            await attempt(caller, fields(user=user))
+    (error,) = (await jobs.checks.validate(caller, JobFields(body=fields(user=user)))).errors
     assert error.field == "user"
-    await jobs.create(operator("team-a", run_as=(user or "*",)), fields(user=user))
-    await jobs.create(OPERATOR, fields("unrestricted", user=user))
-    assert saved(backend).rights == saved(backend, "unrestricted").rights == JobRights()
+    await jobs.create(operator("team-a", run_as=(user,)), fields(user=user))
+    assert saved(backend).rights.needs_own_user == (user != "root")
+    with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
+        await jobs.run(caller, "grab", environment={"BASH_ENV": "$(id)"})
 
 
-@pytest.mark.usefixtures("daemon_users")
-async def test_nodes_check_a_user_that_the_grant_does_not_name(backend, jobs):
-    wanted = fields(user="croncord", target={"nodes": ["n1"]})
-    await jobs.create(operator("team-a"), wanted)
-    trial = await backend.services.get(JobTestService).start(operator("team-a"), wanted)
+async def test_an_operators_job_needs_a_node_that_keeps_its_keys_from_it(backend, jobs):
+    expose(backend, "n1")
+    for target in ({"nodes": ["n1"]}, {"every_node": True}):
+        with pytest.raises(Forbidden, match="not allowed to put a job on n1: jobs run as ada"):
+            await jobs.create(OPERATOR, fields(user="", target=target))
+    await jobs.create(OPERATOR, fields(user=""))
+    trial = await backend.services.get(JobTestService).start(OPERATOR, fields("new", user=""))
     assert saved(backend).rights.needs_own_user
     assert backend.replica.state.job_version(trial.job_id, 1).rights.needs_own_user
 
 
-async def test_operator_sets_no_code_variable_for_a_user_that_the_grant_does_not_name(jobs):
-    await jobs.create(ADMIN, fields(user="croncord"))
+async def test_an_admins_job_on_an_exposed_node_takes_no_code_from_an_operator(backend, jobs):
+    expose(backend, "n1")
+    wanted = fields(user="", target={"nodes": ["n1"]})
+    await jobs.create(ADMIN, wanted)
+    await jobs.replace(OPERATOR, "grab", wanted)
+    assert (saved(backend).version, saved(backend).rights) == (1, JobRights())
+    with pytest.raises(Forbidden, match="not allowed to put a job on n1"):
+        await jobs.patch(OPERATOR, "grab", {"script": "id\n"})
     with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
-        await jobs.run(operator("team-a"), "grab", environment={"BASH_ENV": "$(id)"})
+        await jobs.run(OPERATOR, "grab", environment={"BASH_ENV": "$(id)"})
+
+
+@pytest.mark.parametrize("user", ["", "root", "croncord"])
+async def test_at_level_7_a_restricted_grant_must_name_root_and_the_daemons_user(
+    backend, jobs, user
+):
+    nodes = backend.replica.state.nodes
+    nodes["n2"] = msgspec.structs.replace(nodes["n2"], service_user="croncord")
+    team, anyone = (
+        dataclasses.replace(it, is_at_level_7=True) for it in (operator("team-a"), OPERATOR)
+    )
+    with pytest.raises(Forbidden):
+        await jobs.create(team, fields(user=user))
+    await jobs.create(team, fields(user="deploy"))
+    await jobs.create(anyone, fields("unrestricted", user=user))
+    assert (saved(backend).rights, saved(backend, "unrestricted").rights) == (
+        OF_EDITOR,
+        JobRights(),
+    )
 
 
 # Reserved nodes

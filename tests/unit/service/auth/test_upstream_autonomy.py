@@ -12,12 +12,13 @@ from croncord.service import Caller
 from croncord.service.plans.bulk_edit import BulkEditService
 from tests.support.backend.cron_host import cron_host
 from tests.support.backend.managed_source import SampleSource
-from tests.support.backend.services import ADMIN, OPERATOR
+from tests.support.backend.services import ADMIN
 
 pytestmark = pytest.mark.heavy
 
 OWN = Grant(role="operator", tags=("team-a",), run_as=("nobody",))
 EDITOR = Caller("user:eve", "viewer", "", grants=(OWN, Grant()))
+OPERATOR = Caller("user:bob", "viewer", "", grants=(Grant(role="operator", run_as=("*",)),))
 BACKUP = "app-report"
 REPORT = {"name": "mail", "script": "true\n", "tags": ["team-a"], "user": "nobody"}
 AFTER = {"after": [{"job": BACKUP}]}
