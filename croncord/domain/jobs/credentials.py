@@ -97,8 +97,9 @@ class DefinitionMask:
     def description(self, text: str) -> str:
         """Also mask the crontab line that an import has quoted, which the job may no longer have."""
         spans = spans_in_prose(text)
-        if text.startswith("From "):
-            spans += spans_in_command(text.partition("\n")[0])
+        first_line = text.partition("\n")[0]
+        if first_line.startswith("From ") and ": " in first_line:
+            spans += spans_in_command(first_line)
         return self.text(text, spans)
 
     def value(self, name: str, value: str) -> str:
