@@ -28,7 +28,7 @@ def with_home(home, directory):
     passwd.write_text(f"service:x:{os.geteuid()}:{os.getegid()}::{home}:/usr/sbin/nologin\n")
     group.write_text(f"service:x:{os.getegid()}:\n")
     files = {"NSS_WRAPPER_PASSWD": str(passwd), "NSS_WRAPPER_GROUP": str(group)}
-    return os.environ | resolving(directory / "hosts") | files
+    return os.environ | resolving(directory / "hosts") | files | {"CRONCORD_JOB_USER": "service"}
 
 
 def test_scripts_do_not_start_among_the_node_s_files(fleet, tmp_path):
