@@ -4,11 +4,12 @@ import asyncio
 import os
 import signal
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from subprocess import DEVNULL, PIPE
-from typing import IO, Final, NamedTuple
+from typing import IO, Any, Final, NamedTuple
 
 _REAP_SECONDS: Final = 1.0
+_READ_BYTES: Final = 256 * 1024
 
 
 class Finished(NamedTuple):
@@ -48,29 +49,35 @@ async def run_bounded(
     process_group: int = 0,
     new_session: bool = False,
     kill_leftovers: bool = False,
+    ids: Sequence[int] = (),
 ) -> Finished:
     """Run a command in `/` until it has exited and its captured streams have ended.
 
     A stream without a limit is discarded. Use `stderr_file` if a background process may keep that
     stream open. The command's process group, a new one by default, is killed at a limit and on
     cancellation, and with `kill_leftovers` also after a normal end. `new_session` keeps a program
-    from prompting on the terminal. Raises LimitReached, and OSError if the command cannot start.
+    from prompting on the terminal. `ids` are those of an `Identity`. Raises LimitReached, and OSError
+    if the command cannot start.
     """
     child = _Child({1: stdout_bytes_max, 2: stderr_bytes_max}, process_group)
     kills_group = True
     try:
-        transport, _ = await asyncio.get_running_loop().subprocess_exec(
-            lambda: child,
-            *command,
-            stdin=PIPE if stdin and isinstance(stdin, bytes) else stdin or DEVNULL,
-            stdout=PIPE if stdout_bytes_max else DEVNULL,
-            stderr=PIPE if stderr_bytes_max else stderr_file or DEVNULL,
-            env=env,
-            cwd="/",
-            pass_fds=pass_fds,
-            process_group=None if new_session else process_group,
-            start_new_session=new_session,
-        )
+        with ExitStack() as write_ends:
+            streams: dict[str, Any] = {
+                "stdin": PIPE if stdin and isinstance(stdin, bytes) else stdin or DEVNULL,
+                "stdout": child.open_pipe(1, write_ends) or DEVNULL,
+                "stderr": child.open_pipe(2, write_ends) or stderr_file or DEVNULL,
+            }
+            transport, _ = await asyncio.get_running_loop().subprocess_exec(
+                lambda: child,
+                *command,
+                env=env,
+                cwd="/",
+                pass_fds=pass_fds,
+                process_group=None if new_session else process_group,
+                start_new_session=new_session,
+                **_as_user(ids, streams),
+            )
         if isinstance(pipe := transport.get_pipe_transport(0), asyncio.WriteTransport):
             assert isinstance(stdin, bytes)
             pipe.write(stdin)
@@ -83,8 +90,18 @@ async def run_bounded(
         kills_group = kill_leftovers
         return Finished(status, *child.output())
     finally:
-        if child.has_started:
-            await child.close(kills_group=kills_group)
+        await child.close(kills_group=kills_group)
+
+
+def _as_user(ids: Sequence[int], streams: dict[str, Any]) -> dict[str, Any]:
+    """Give the streams to the user, since only their owner can open them as /dev/stdout."""
+    if not ids:
+        return streams
+    uid, gid, *groups = ids
+    for stream in streams.values():
+        if stream not in (PIPE, DEVNULL):
+            os.fchown(stream.fileno(), uid, -1)
+    return streams | {"user": uid, "group": gid, "extra_groups": groups}
 
 
 class _Child(asyncio.SubprocessProtocol):
@@ -96,11 +113,36 @@ class _Child(asyncio.SubprocessProtocol):
         self._limits = limits
         self._process_group = process_group
         self._output = {it: bytearray() for it in limits}
-        self._open_pipes = {it for it, limit in limits.items() if limit}
+        self._read_ends: dict[int, int] = {}
         self._exited = asyncio.Future[None]()
-        self.has_started = False
+        self._has_started = False
         self.result = asyncio.Future[int | None]()
         """The exit status; None if the output is too long."""
+
+    def open_pipe(self, fd: int, write_ends: ExitStack) -> IO[bytes] | None:
+        """Return the child's end of a pipe for that stream; None if it is not captured."""
+        if not self._limits[fd]:
+            return None
+        source, sink = os.pipe()
+        self._read_ends[fd] = source
+        os.set_blocking(source, False)
+        asyncio.get_running_loop().add_reader(source, self._read, fd)
+        return write_ends.enter_context(os.fdopen(sink, "wb", 0))
+
+    def _read(self, fd: int) -> None:
+        data = os.read(self._read_ends[fd], _READ_BYTES)
+        if not data:
+            self._close_pipe(fd)
+            self._finish_if_complete()
+        elif not self.result.done():
+            self._output[fd] += data
+            if len(self._output[fd]) > self._limits[fd]:
+                self.result.set_result(None)
+
+    def _close_pipe(self, fd: int) -> None:
+        source = self._read_ends.pop(fd)
+        asyncio.get_running_loop().remove_reader(source)
+        os.close(source)
 
     def output(self) -> tuple[bytes, bytes]:
         return bytes(self._output[1]), bytes(self._output[2])
@@ -108,27 +150,16 @@ class _Child(asyncio.SubprocessProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.SubprocessTransport)
         self._transport = transport
-        self.has_started = True
+        self._has_started = True
         if transport.is_closing():  # cancelled during the start: asyncio kills only the process
             self._kill_group()
-
-    def pipe_data_received(self, fd: int, data: bytes) -> None:
-        if self.result.done():
-            return
-        self._output[fd] += data
-        if len(self._output[fd]) > self._limits[fd]:
-            self.result.set_result(None)
-
-    def pipe_connection_lost(self, fd: int, _error: Exception | None) -> None:
-        self._open_pipes.discard(fd)
-        self._finish_if_complete()
 
     def process_exited(self) -> None:
         self._exited.set_result(None)
         self._finish_if_complete()
 
     def _finish_if_complete(self) -> None:
-        if self._exited.done() and not self._open_pipes and not self.result.done():
+        if self._exited.done() and not self._read_ends and not self.result.done():
             self.result.set_result(self._transport.get_returncode())
 
     def _kill_group(self) -> None:
@@ -137,6 +168,10 @@ class _Child(asyncio.SubprocessProtocol):
 
     async def close(self, *, kills_group: bool) -> None:
         """Wait only briefly: a setuid program, or one that hangs in the kernel, survives SIGKILL."""
+        for fd in [*self._read_ends]:
+            self._close_pipe(fd)
+        if not self._has_started:
+            return
         if kills_group:
             self._kill_group()
         try:

@@ -88,6 +88,7 @@ from croncord.node.peers.leader_check import PeerCheck
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter, ReportReceiver
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.syntax_check import check_syntax
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
@@ -518,6 +519,8 @@ class Daemon(BackgroundTasks):
             node_reports=self._node_reports.indexed,
             admin_token_sha256=sha256(self._admin_token),
             check_syntax=check_syntax,
+            admins_identity=JobUsers.of(settings).admins_account().identity,
+            helpers_identity=JobUsers.of(settings).helpers_account().identity,
             invitations=Invitations(self._place.secret, partial(current_worker_token, settings)),
             audit=self._stores.audit,
             vault=self._vault,

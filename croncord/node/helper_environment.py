@@ -3,6 +3,8 @@
 import os
 from typing import Final
 
+from croncord.clock.identity import Identity
+
 _PRIVATE_PREFIXES: Final = (
     "CRONCORD_",
     "CREDENTIALS_DIRECTORY",
@@ -12,6 +14,7 @@ _PRIVATE_PREFIXES: Final = (
 )
 
 
-def helper_environment() -> dict[str, str]:
+def helper_environment(user: Identity) -> dict[str, str]:
     """Return the daemon's variables, except its settings, credentials and link to systemd."""
-    return {name: it for name, it in os.environ.items() if not name.startswith(_PRIVATE_PREFIXES)}
+    kept = {name: it for name, it in os.environ.items() if not name.startswith(_PRIVATE_PREFIXES)}
+    return {**kept, **user.variables}

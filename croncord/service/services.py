@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
 from croncord.clock import Clock
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.domain.node_model import FreezeOrder
@@ -62,6 +63,8 @@ class Services:
         node_reports: Callable[[], Sequence[NodeReport]],
         admin_token_sha256: str,
         check_syntax: SyntaxCheck | None = None,
+        admins_identity: Identity = OWN_IDENTITY,
+        helpers_identity: Identity = OWN_IDENTITY,
         invitations: Invitations | None = None,
         audit: AuditStore | None = None,
         vault: Vault | None = None,
@@ -125,6 +128,10 @@ class Services:
         given_files = InputFileService(state_client, logs, name)
         self.large_inputs = LargeInputs()
         self.patterns = patterns = PatternChecker()
+        self.admins_identity = admins_identity
+        """The user with whose rights an admin's request reads this host's files."""
+        self.helpers_identity = helpers_identity
+        """The user of the programs that the node's settings name."""
         self.scripts = scripts = ScriptChecker(check_syntax)
         self.runs = RunService(
             state_client,

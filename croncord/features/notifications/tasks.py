@@ -38,6 +38,7 @@ def tasks(services: Services, settings: Settings) -> Tasks:
         node=name,
         vault=vault,
         commands=settings.notify_commands,
+        command_user=services.helpers_identity,
         policy=settings.security_policy,
         clock=clock,
     )

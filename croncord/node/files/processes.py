@@ -75,9 +75,7 @@ class _Scanner:
             account = await asyncio.to_thread(
                 self._users.account, user, needs_own_user=needs_own_user
             )
-            await self._serve(
-                (account.uid, account.gid, *account.groups) if account.is_other else ()
-            )
+            await self._serve(account.identity.ids)
         except StartRefused:
             return "user_refused"
         except (OSError, ValueError, msgspec.DecodeError) as error:

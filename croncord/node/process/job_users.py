@@ -3,10 +3,12 @@
 import os
 import pwd
 import stat
-from functools import cache
+import time
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.unix_users import (
@@ -37,6 +39,13 @@ class Account(NamedTuple):
     is_other: bool
     """Whether a process must switch users to have it."""
 
+    @property
+    def identity(self) -> Identity:
+        if not self.is_other:
+            return OWN_IDENTITY
+        variables = {"HOME": self.home, "USER": self.name, "LOGNAME": self.name}
+        return Identity((self.uid, self.gid, *self.groups), variables)
+
 
 def find_account(user: str) -> Account:
     """Look up an account; an empty name means this process's own user.
@@ -64,9 +73,24 @@ def account_of(entry: pwd.struct_passwd) -> Account:
         shell=FALLBACK_SHELL if entry.pw_shell in _NO_SHELLS else entry.pw_shell,
         uid=entry.pw_uid,
         gid=entry.pw_gid,
-        groups=tuple(os.getgrouplist(entry.pw_name, entry.pw_gid)) if is_other else (),
+        groups=_groups(entry.pw_name, entry.pw_gid, _groups_version()) if is_other else (),
         is_other=is_other,
     )
+
+
+@lru_cache(maxsize=64)
+def _groups(name: str, gid: int, _version: object) -> tuple[int, ...]:
+    """Let the runs of a burst share one lookup, which asks every source of groups."""
+    return tuple(os.getgrouplist(name, gid))
+
+
+def _groups_version() -> tuple[int, int]:
+    """Return a value that changes with the local groups, and each second for the other sources."""
+    try:
+        changed_ns = os.stat("/etc/group").st_ctime_ns  # noqa: PTH116  pathlib would take longer
+    except FileNotFoundError:
+        changed_ns = 0
+    return changed_ns, int(time.monotonic())
 
 
 @cache

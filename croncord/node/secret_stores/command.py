@@ -2,22 +2,25 @@
 
 Anything that the program prints may be secret, so it goes into no message and no file.
 
-The program starts in `/`, with the daemon's `HOME`.
+The program starts in `/`, as `helper_user`.
 """
 
 from typing import Final
 
 from croncord.clock.bounded_process import TimedOut, TooMuchOutput, run_bounded
+from croncord.clock.identity import Identity
 from croncord.domain.auth.secret_reference import CommandReference
 from croncord.errors import StoreError
 from croncord.node.helper_environment import helper_environment
 from croncord.text.os_errors import os_error_text
 
-_HINT: Final = "To see its output, run it on that node as the daemon's user."
+_HINT: Final = (
+    "To see its output, run it on that node as its helper_user, by default the daemon's user."
+)
 
 
 async def read_command(
-    path: str, reference: CommandReference, seconds: float, bytes_max: int
+    path: str, reference: CommandReference, user: Identity, seconds: float, bytes_max: int
 ) -> str:
     """Return the program's output without its final line ending. Raises StoreError."""
     subject = f"the command {reference.name}"
@@ -26,7 +29,8 @@ async def read_command(
             (path, reference.argument),
             seconds=seconds,
             stdout_bytes_max=bytes_max + len(b"\r\n"),
-            env=helper_environment(),
+            env=helper_environment(user),
+            ids=user.ids,
             new_session=True,
             kill_leftovers=True,
         )

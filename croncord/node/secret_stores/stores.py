@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from croncord.config.settings import Settings
 from croncord.domain.auth.secret_reference import CommandReference, VaultReference, parse_reference
 from croncord.errors import StoreError
+from croncord.node.process.job_users import JobUsers
 from croncord.node.secret_stores.command import read_command
 from croncord.node.secret_stores.shared_calls import SharedCalls
 from croncord.protocol.ports import LogKey
@@ -31,6 +32,7 @@ class ExternalStores:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
+        self._user = JobUsers.of(settings).helpers_account().identity
         self._commands = SharedCalls[str](cancel_abandoned=True)
         self._loading: SharedCalls[VaultClient] = SharedCalls(cancel_abandoned=False)
         self._vault: VaultClient | None = None
@@ -104,7 +106,8 @@ class ExternalStores:
                 hint=f"Start that node with --secret-command {reference.name}=PATH.",
             )
         return await self._commands.join_fresh(
-            reference, lambda: read_command(path, reference, TIMEOUT_SECONDS, VALUE_BYTES_MAX)
+            reference,
+            lambda: read_command(path, reference, self._user, TIMEOUT_SECONDS, VALUE_BYTES_MAX),
         )
 
 

@@ -12,6 +12,7 @@ from tempfile import TemporaryFile
 from typing import Any, Final
 
 from croncord.clock.bounded_process import TimedOut, run_bounded
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.net.proxy_variables import PROXY_VARIABLES, without_passwords
 from croncord.tls.trust import CA_VARIABLES
@@ -22,7 +23,12 @@ _SHOWN_CHARACTERS: Final = 200
 
 
 async def run_command(
-    allowed: Mapping[str, str], name: str, body: dict[str, Any], *, node: str
+    allowed: Mapping[str, str],
+    name: str,
+    body: dict[str, Any],
+    *,
+    node: str,
+    user: Identity = OWN_IDENTITY,
 ) -> Receipt:
     """Run the allowed program with `body` on stdin. Raises DeliveryError."""
     path = allowed.get(name)
@@ -32,6 +38,7 @@ async def run_command(
     environment = {
         "PATH": os.environ.get("PATH", os.defpath),
         "LANG": "C.UTF-8",
+        **user.variables,
         **{it: os.environ[it] for it in (*PROXY_VARIABLES, *CA_VARIABLES) if it in os.environ},
         "CRONCORD_EVENT": body["event"],
         "CRONCORD_DELIVERY_ID": body["id"],
@@ -49,6 +56,7 @@ async def run_command(
                 stdin=stdin_file,
                 stderr_file=stderr_file,
                 env=environment,
+                ids=user.ids,
                 new_session=True,
             )
         except TimedOut:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from croncord.clock import Clock, SystemClock
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
@@ -70,6 +71,7 @@ class Senders:
         node: str,
         vault: Vault,
         commands: Mapping[str, str],
+        command_user: Identity = OWN_IDENTITY,
         policy: SecurityPolicy | None = None,
         clock: Clock | None = None,
     ) -> None:
@@ -77,6 +79,7 @@ class Senders:
         self._node = node
         self._vault = vault
         self._commands = commands
+        self._command_user = command_user
         self._mailer = Mailer()
         self._sizes = SizeLimits(clock or SystemClock())
 
@@ -143,7 +146,9 @@ class Senders:
 
     def _command(self, name: str, cluster_url: str, message: Message) -> Request:
         body = _payload(cluster_url, message)
-        send = partial(run_command, self._commands, name, body, node=self._node)
+        send = partial(
+            run_command, self._commands, name, body, node=self._node, user=self._command_user
+        )
         return Request(json.dumps(body).encode(), send)
 
     def _mail(
