@@ -49,6 +49,7 @@ from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnkn
 from croncord.features.discovery.host_process import HostProcess, why_left_to_host
 from croncord.node.execution import build_execution
 from croncord.node.host.instance import DuplicateMark, instance_id
+from croncord.node.process.job_users import JobUsers
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.worker.connection import Attachment
@@ -212,7 +213,9 @@ class Worker:
             on_members=self._store_member_urls,
             on_dismissed=self._leave,
             stores=stores,
-            ask_host=HostProcess(settings).answer,
+            ask_host=HostProcess(
+                settings, user=JobUsers.of(settings).admins_account().identity
+            ).answer,
         )
         self._outputs = RemoteLogs(self._attachment)
         duplicate = DuplicateMark(settings.data_dir)

@@ -14,7 +14,7 @@ from croncord.storage.truncation import CRASHES
 
 PATIENCE_SECONDS: Final = 30.0
 """On timeout, the file is used anyway; the scrub checks it again later."""
-CHECK: Final = (sys.executable, "-m", "croncord.logs.check")
+CHECK: Final = (sys.executable, "-P", "-m", "croncord.logs.check")
 SOUND: Final = "sound"
 DAMAGED: Final = "damaged"
 """The last line that `CHECK` prints is one of these two, if it reaches a verdict."""

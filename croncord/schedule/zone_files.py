@@ -13,6 +13,7 @@ from typing import NamedTuple
 _VERSION = re.compile(r"(?:# version )?(\d{4}[a-z]+)\b")
 _ENTRY = re.compile(r"^(?:Z|L (\S+)) (\S+)", re.MULTILINE)
 _FOOTER = re.compile(rb"\n[ -~]*\n\Z")
+_preloaded: dict[Path, bytes] = {}
 
 
 class ZoneFile(NamedTuple):
@@ -36,8 +37,9 @@ class Release(NamedTuple):
             return None
         # Debian has the files of old aliases, such as Canada/Pacific, in an optional package.
         for file in (name, self.targets[name]):
+            path = self.directory / file
             try:
-                data = (self.directory / file).read_bytes()
+                data = _preloaded.get(path) or path.read_bytes()
                 parse_zone(name, data)
             except (OSError, ValueError):
                 continue
@@ -62,6 +64,13 @@ def bundled_release() -> Release:
     package = Path(str(resources.files("tzdata")))
     names = (package / "zones").read_text("ascii").split()
     return Release(package / "zoneinfo", _version(package / "zoneinfo"), {it: it for it in names})
+
+
+def preload_bundled_zones() -> None:
+    """Keep the files in memory, for a process that is about to lose its access to them."""
+    release = bundled_release()
+    for name in release.targets:
+        _preloaded[release.directory / name] = (release.directory / name).read_bytes()
 
 
 def newer_host_release() -> Release | None:

@@ -49,7 +49,7 @@ def is_truncated(path: Path) -> bool:
     """Check whether an environment that no process has open lacks a page that it uses."""
     if not (path / DATA_FILE).is_file() or not is_short(path):
         return False
-    command = [sys.executable, "-m", __name__, str(path)]
+    command = [sys.executable, "-P", "-m", __name__, str(path)]
     status = subprocess.run(command, capture_output=True, check=False).returncode  # noqa: S603 - our own program
     return status == _EXIT_TRUNCATED or status in CRASHES
 

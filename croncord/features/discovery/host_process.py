@@ -15,6 +15,7 @@ import msgspec
 
 from croncord.clock import Clock, SystemClock
 from croncord.clock.bounded_process import TooMuchOutput, run_bounded
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.config.settings import Settings
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.record import Run
@@ -44,14 +45,25 @@ def why_left_to_host(settings: Settings, run: Run, *, is_adopted: bool) -> str:
     return f"its entry was released on {settings.name}, where cron or systemd runs it again"
 
 
+def _mode(settings: Settings) -> str:
+    """Return the value of `Machine.mode`."""
+    if settings.discovery != "adopt":
+        return settings.discovery
+    if not settings.run_jobs:
+        return "no-jobs"
+    return "adopt" if settings.allow_other_users or settings.discovery_samples else "one-user"
+
+
 class HostProcess:
-    def __init__(self, settings: Settings, clock: Clock | None = None) -> None:
+    def __init__(
+        self, settings: Settings, clock: Clock | None = None, *, user: Identity = OWN_IDENTITY
+    ) -> None:
+        """`user` reads the host, but not the samples, which are the node's own files."""
         self._clock = clock or SystemClock()
         self._last_check = LastCheck(self._clock)
-        mode = settings.discovery
-        if mode == "adopt" and not settings.run_jobs:
-            mode = "no-jobs"  # type: ignore[assignment]  # see `Machine.mode`
-        self._arguments = (settings.name, mode, str(settings.discovery_samples or ""))
+        samples = str(settings.discovery_samples or "")
+        ids = () if samples else user.ids
+        self._arguments = (settings.name, _mode(settings), samples, *map(str, ids))
         self._reads = asyncio.Semaphore(_READS_MAX)
         self._changes = asyncio.Lock()
         """Keeps changes in the order of their arrival, so an older order never undoes a newer one."""

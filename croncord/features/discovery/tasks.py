@@ -48,7 +48,7 @@ _ORDERS_MAX: Final = 50
 
 
 def tasks(services: Services, settings: Settings) -> Tasks:
-    services.get(Hosts).own = HostProcess(settings)
+    services.get(Hosts).own = HostProcess(settings, user=services.admins_identity)
     yield "adoptions", Handovers(services).run
     yield "unfinished-adoptions", UnfinishedAdoptions(services).run
     yield "abandoned-entries", AbandonedEntries(services).run

@@ -4,7 +4,7 @@ import asyncio
 import re
 import shutil
 from collections import defaultdict
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -44,7 +44,10 @@ LIMITS: Final = Limits()
 class GitCache:
     """One shallow bare repository for each source, in a directory that may be deleted at any time."""
 
-    def __init__(self, directory: Path, limits: Limits = LIMITS) -> None:
+    def __init__(
+        self, directory: Path, limits: Limits = LIMITS, reader: Sequence[int] = ()
+    ) -> None:
+        self._reader = reader
         self._directory = directory.absolute()
         self._limits = limits
         self._locks: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -97,7 +100,7 @@ class GitCache:
         self, directory: Path, remote: Remote, commit: str, cleanup: ExitStack
     ) -> CommitFiles:
         limits = self._limits
-        transport = GitTransport(remote, cleanup)
+        transport = GitTransport(remote, cleanup, self._reader)
         try:
             async with asyncio.timeout(limits.seconds):
                 environment = transport.environment() | {"GIT_DIR": str(directory)}

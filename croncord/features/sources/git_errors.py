@@ -51,7 +51,7 @@ _CAUSES: Final = (
     (
         r"does not appear to be a git repository|repository .*not found|is this a git repository",
         "there is no readable git repository at the source's URL",
-        "Check the URL and the read permission. A file:// repository must exist on every member.",
+        "Check the URL and the read permission. A file:// repository must exist on every member, where the job user reads it.",
     ),
     (
         r"No space left on device|Disk quota exceeded",

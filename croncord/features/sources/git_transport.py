@@ -12,13 +12,14 @@ import shlex
 import shutil
 import ssl
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
 from croncord.errors import ConfigError
-from croncord.features.sources import git_tunnel
+from croncord.features.sources import git_tunnel, git_upload_pack
 from croncord.features.sources.git_errors import GitError, explain, unexplained
 from croncord.features.sources.git_remote import Remote, parse_repository
 from croncord.net.proxies import Proxy, proxy_for
@@ -41,11 +42,12 @@ _CONFIGURATION: Final = {
     "gc.auto": "0",
     "maintenance.auto": "false",
     "pack.threads": "1",
+    "http.emptyAuth": "false",  # git would log in with root's Kerberos ticket
     "http.followRedirects": "false",
     "http.proxyAuthMethod": "basic",
     "safe.directory": "*",
 }
-_LOCAL_UPLOAD_PACK: Final = "GIT_ALLOW_PROTOCOL=none git upload-pack"
+_NO_FETCHES: Final = "GIT_ALLOW_PROTOCOL=none"
 """A local partial clone must not fetch missing objects with commands that its owner configured."""
 _SSH_OPTIONS: Final = {
     "BatchMode": "yes",
@@ -63,7 +65,9 @@ _SSH_OPTIONS: Final = {
 class GitTransport:
     """The settings for fetching the remote `origin`. They are valid until `cleanup` closes."""
 
-    def __init__(self, remote: Remote, cleanup: ExitStack) -> None:
+    def __init__(self, remote: Remote, cleanup: ExitStack, reader: Sequence[int] = ()) -> None:
+        """`reader` has the IDs of the `Identity` that reads a `file:` repository."""
+        self._reader = reader
         self._remote = remote
         self._cleanup = cleanup
         self._address = parse_repository(remote.repository)
@@ -72,14 +76,14 @@ class GitTransport:
         self._basic_credentials = base64.b64encode(login.encode()).decode()
 
     def environment(self) -> dict[str, str]:
-        _require("git", "git")
+        git = _require("git", "git")
         settings = _CONFIGURATION | {"remote.origin.url": self._remote.repository}
         if self._address.scheme == "https":
             settings |= self._https_settings()
         elif self._address.scheme == "ssh":
             settings["core.sshCommand"] = self._ssh_command()
         else:
-            settings["remote.origin.uploadpack"] = _LOCAL_UPLOAD_PACK
+            settings["remote.origin.uploadpack"] = f"{_NO_FETCHES} {self._upload_pack_command(git)}"
         text = "".join(_setting_text(name, value) for name, value in settings.items() if value)
         kept = {name: os.environ[name] for name in ("PATH", *CA_VARIABLES) if name in os.environ}
         return kept | _ENVIRONMENT | {"GIT_CONFIG_GLOBAL": self._memory_file(text)}
@@ -122,6 +126,12 @@ class GitTransport:
             settings["http.proxy"] = f"{proxy.url.scheme}://{prefix and prefix + '@'}{address}"
         return settings
 
+    def _upload_pack_command(self, git: str) -> str:
+        if not self._reader:
+            return "git upload-pack"
+        ids = ",".join(map(str, self._reader))
+        return shlex.join([sys.executable, "-I", "-S", git_upload_pack.__file__, ids, git])
+
     def _ssh_command(self) -> str:
         _require("ssh", "openssh-client (on RHEL, openssh-clients)")
         options = _SSH_OPTIONS | {
@@ -160,9 +170,10 @@ def _setting_text(name: str, value: str) -> str:
     return f'[{section}]\n{key} = "{escaped}"\n'
 
 
-def _require(program: str, package: str) -> None:
-    if shutil.which(program) is None:
+def _require(program: str, package: str) -> str:
+    if (path := shutil.which(program)) is None:
         raise GitError(
             f"the program {program} is not installed on the node that fetches the repository",
             f"Install the package {package} on every member.",
         )
+    return path

@@ -71,7 +71,7 @@ class SourceSync:
         self._slots = Slots("syncs", SOURCES_MAX)
 
     def use_cache(self, directory: Path) -> None:
-        self._cache = GitCache(directory)
+        self._cache = GitCache(directory, reader=self._services.admins_identity.ids)
 
     async def keep_only(self, source_ids: set[str]) -> None:
         """Discard what this node has cached for other sources."""

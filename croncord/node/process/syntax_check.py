@@ -1,19 +1,22 @@
 """Syntax check for scripts that does not execute them; implements `SyntaxCheck`.
 
 It runs `bash -n`, `sh -n` or Python's compiler in a subprocess. Perl and Ruby are not checked,
-because their syntax checks execute parts of the script.
+because their syntax checks execute parts of the script. If the node is root, they run as `nobody`.
 """
 
 import re
 import shutil
 import sys
 from collections.abc import Sequence
+from functools import cache
 from itertools import islice
 from typing import Final
 
 import msgspec
 
 from croncord.clock.bounded_process import Finished, LimitReached, run_bounded
+from croncord.clock.identity import NOBODY
+from croncord.node.host.user_probe import may_switch_users
 from croncord.protocol.script_syntax import Finding, Language, SyntaxResult
 from croncord.text.shell_lines import LAST_COMMAND, has_only_plain_commands
 
@@ -36,7 +39,12 @@ _NEWER_PYTHON: Final = re.compile(
 )
 """Matches a line with syntax of Python 3.12 or later, which the job's node may have."""
 _PYTHON_CHECK: Final = """
-import json, sys, warnings
+import json, os, sys, unicodedata, warnings
+if sys.argv[1:]:  # after the imports, because the user may be unable to read this Python
+    uid, gid = map(int, sys.argv[1:])
+    os.setgroups([])
+    os.setgid(gid)
+    os.setuid(uid)
 warnings.simplefilter("ignore")
 results = []
 for script in json.load(sys.stdin.buffer):
@@ -58,8 +66,13 @@ async def check_syntax(scripts: Sequence[str], language: Language) -> list[Synta
     return [await _check_shell(it, language) for it in scripts]
 
 
+@cache
+def _checker_ids() -> tuple[int, ...]:
+    return (NOBODY, NOBODY) if may_switch_users() else ()
+
+
 async def _check_python(scripts: Sequence[str]) -> list[SyntaxResult]:
-    command = [sys.executable, "-I", "-S", "-c", _PYTHON_CHECK]
+    command = [sys.executable, "-I", "-S", "-c", _PYTHON_CHECK, *map(str, _checker_ids())]
     texts = [it.encode(errors="replace").decode() for it in scripts]
     finished = await _run(command, msgspec.json.encode(texts))
     if finished is None or finished.status:
@@ -75,6 +88,8 @@ def _unless_newer_python(script: str, result: SyntaxResult) -> SyntaxResult:
     text = "".join(script.split("\n", line)[line - 1 : line])[:_MESSAGE_MAX]
     # Python 3.12 removed most restrictions on f-strings.
     if "f-string" in message or _NEWER_PYTHON.search(text):
+        return SyntaxResult("unsupported")
+    if "unknown encoding" in message:  # `nobody` may be unable to import its codec
         return SyntaxResult("unsupported")
     return SyntaxResult("checked", ((line, message[:_MESSAGE_MAX]),))
 
@@ -100,7 +115,7 @@ async def _check_shell(script: str, language: Language) -> SyntaxResult:
 
 
 async def _parse(command: Sequence[str], script: str) -> SyntaxResult:
-    finished = await _run(command, script.encode(errors="replace"))
+    finished = await _run(command, script.encode(errors="replace"), _checker_ids())
     if finished is None:
         return _FAILED
     if found := _SHELL_ERROR.search(finished.stderr[:4096].decode(errors="replace")):
@@ -109,7 +124,7 @@ async def _parse(command: Sequence[str], script: str) -> SyntaxResult:
     return _FAILED if finished.status else SyntaxResult("checked")
 
 
-async def _run(command: Sequence[str], stdin: bytes) -> Finished | None:
+async def _run(command: Sequence[str], stdin: bytes, ids: Sequence[int] = ()) -> Finished | None:
     try:
         return await run_bounded(
             command,
@@ -118,6 +133,7 @@ async def _run(command: Sequence[str], stdin: bytes) -> Finished | None:
             stdout_bytes_max=_OUTPUT_BYTES_MAX,
             stderr_bytes_max=_OUTPUT_BYTES_MAX,
             env={"LC_ALL": "C.UTF-8"},
+            ids=ids,
         )
     except (LimitReached, OSError):
         return None

@@ -1,24 +1,56 @@
-"""Answers one request on standard input. The arguments are those of `Machine.of_node`."""
+"""Answers one request on standard input.
 
+The arguments are those of `Machine.of_node`, and then the IDs of the user who reads the host.
+"""
+
+import importlib
 import os
 import sys
 import traceback
 from types import TracebackType
+from typing import Final
 
 import msgspec
 
+from croncord.clock.identity import switch_to
 from croncord.features.discovery.host.machine import Machine
 from croncord.features.discovery.host.requests import move, scan
 from croncord.features.discovery.inputs.recording import Recording
 from croncord.features.discovery.inputs.status import RECORDING_VARIABLE, RecordedReply
 from croncord.features.discovery.messages import Inventory, Move, Results, Scan
 from croncord.protocol.host_requests import REPLY_BYTES_MAX
+from croncord.schedule.zone_files import preload_bundled_zones
+
+_IMPORTED_ON_USE: Final = (
+    *(
+        "croniter",
+        "oncalendar",
+        "dateutil.rrule",
+        "difflib",
+        "grp",
+        "pwd",
+        "_strptime",
+        "unicodedata",
+    ),
+    *("encodings.ascii", "encodings.latin_1", "encodings.utf_8_sig", "encodings.unicode_escape"),
+)
 
 
 def main() -> None:
-    machine = Machine.of_node(*sys.argv[1:])
+    name, mode, samples, *ids = sys.argv[1:]
+    if ids:
+        _load_installation()
+        switch_to([*map(int, ids)])
+    machine = Machine.of_node(name, mode, samples)
     request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Scan | Move)
     sys.stdout.buffer.write(msgspec.msgpack.encode(_answer(machine, request)))
+
+
+def _load_installation() -> None:
+    """Read all that a request may need, since an installation below /root is closed to others."""
+    for module in _IMPORTED_ON_USE:
+        importlib.import_module(module)
+    preload_bundled_zones()
 
 
 def _answer(machine: Machine, request: Scan | Move) -> Inventory | Results | RecordedReply:

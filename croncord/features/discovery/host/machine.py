@@ -49,7 +49,8 @@ class Process(NamedTuple):
 class Machine:
     node: str
     mode: str = "adopt"
-    """The setting `discovery`, or `no-jobs` if only `run_jobs` forbids changes."""
+    """The setting `discovery`, or what else forbids changes: `no-jobs` for the setting `run_jobs`,
+    and `one-user` for `allow_other_users`."""
     root: Path = _HOST
     """Another directory holds samples, which no real cron or systemd runs."""
     now: Callable[[], datetime] = field(default=SystemClock().now)
@@ -85,12 +86,12 @@ class Machine:
         """Why no entry may be changed; empty if they may."""
         if self.mode == "no-jobs":
             return "the node is configured to run no jobs, so it never changes an entry"
-        if self.mode != "adopt":
+        if self.mode in ("off", "read"):
             return f"the node has the setting discovery = {self.mode}"
-        if os.geteuid() != 0 and not self.is_sample:
+        if self.mode == "one-user" or (os.geteuid() != 0 and not self.is_sample):
             return (
-                f"the node runs as {user_name(os.geteuid())}, and only root can change an entry; "
-                "run `croncord service --run-as root` on that host"
+                f"the host runs jobs only as {user_name(os.geteuid())}, and changing an entry needs "
+                "all users; run `croncord service --run-as root` on that host"
             )
         return self.fault
 

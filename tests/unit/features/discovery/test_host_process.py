@@ -1,15 +1,20 @@
 """The subprocess that answers requests about the host: its limits, its order and its failures."""
 
+# ruff: noqa: ASYNC240
+
 import asyncio
 import os
 import subprocess
 import sys
+import tempfile
+from pathlib import Path
 
 import msgspec
 import psutil
 import pytest
 
 from croncord.clock.bounded_process import Finished, run_bounded
+from croncord.clock.identity import NOBODY, Identity
 from croncord.config.settings import Settings
 from croncord.errors import Unreachable
 from croncord.features.discovery import host_process
@@ -177,3 +182,37 @@ def test_a_worker_loads_neither_the_scanner_nor_the_importers():
         *("host_process", "host"),  # of the latter, only its paths
         *("inputs", "inputs.last_check", "inputs.status"),
     }
+
+
+@pytest.mark.heavy
+@pytest.mark.skipif(os.geteuid() != 0, reason="switches users")
+async def test_the_job_user_reads_a_host_that_allows_no_other_users(tmp_path, monkeypatch):
+    """It works without access to the installation, if that is below /root."""
+    host = HostProcess(Settings(name="web1", data_dir=tmp_path), user=Identity((NOBODY, NOBODY)))
+    files = {
+        "etc/crontab": "0 3 * * 1 root echo café\n",
+        "etc/cron.d/private": "0 4 * * * root echo private\n",
+        "etc/systemd/system/a.timer": "[Timer]\nOnCalendar=Mon 05:00 Asia/Tokyo\n",
+        "etc/systemd/system/a.service": "[Service]\nExecStart=/bin/echo \\x41\n",
+    }
+    with tempfile.TemporaryDirectory() as root:
+        for name, text in files.items():
+            Path(root, name).parent.mkdir(parents=True, exist_ok=True)
+            Path(root, name).write_text(text)
+        Path(root, "etc/systemd/system/timers.target.wants").mkdir()
+        Path(root, "etc/systemd/system/timers.target.wants/a.timer").symlink_to("../a.timer")
+        Path(root).chmod(0o755)
+        Path(root, "etc/cron.d/private").chmod(0o600)
+
+        def read_samples(command, **options):
+            return run_bounded([it or root for it in command], **options)
+
+        monkeypatch.setattr(host_process, "run_bounded", read_samples)
+        reply = await host.answer(msgspec.msgpack.encode(Scan(drafts="all")), is_change=False)
+    inventory = msgspec.msgpack.decode(reply, type=Inventory)
+    assert [(it.kind, len(it.next_runs)) for it in inventory.entries] == [
+        ("crontab", 3),
+        ("timer", 3),
+    ]
+    assert inventory.gaps == ("cannot read /etc/cron.d/private: Permission denied",)
+    assert "croncord service --run-as root" in inventory.read_only

@@ -1,5 +1,7 @@
 """Fetching with real git over file://, SSH and HTTPS."""
 
+# ruff: noqa: ASYNC221, ASYNC240
+
 import asyncio
 import os
 import random
@@ -7,6 +9,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import psutil
@@ -286,3 +289,20 @@ asyncio.run(GitCache(here / "cache").fetch("shop", remote).__aenter__())
     assert "ssh" in names
     files = filter(Path.is_file, tmp_path.rglob("*"))
     assert [it.name for it in files if b"PRIVATE KEY" in it.read_bytes()] == ["key"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="switches users")
+async def test_local_repository_is_read_with_the_rights_of_the_job_user(tmp_path):
+    cache = GitCache(tmp_path / "cache", reader=(1, 1, 4242))
+    with tempfile.TemporaryDirectory() as directory:
+        repository = Repository(Path(directory, "shop"))
+        repository.commit(JOBS)
+        subprocess.run(["chmod", "-R", "a+rX", repository.directory], check=True)
+        remote = Remote(repository=repository.url, branch="main")
+        with pytest.raises(GitError, match="no readable git repository"):
+            await cache.fetch("shop", remote).__aenter__()
+        os.chown(directory, 0, 4242)
+        Path(directory).chmod(0o710)
+        async with cache.fetch("shop", remote) as files:
+            assert {it: files.read(it) for it in files.paths} == JOBS
+    assert {it.stat().st_uid for it in (tmp_path / "cache").rglob("*")} == {0}

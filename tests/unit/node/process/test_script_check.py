@@ -1,7 +1,10 @@
 """Scripts are read by their interpreter, never run."""
 
+import os
+
 import pytest
 
+from croncord.clock.identity import NOBODY
 from croncord.node.process import syntax_check
 from croncord.node.process.syntax_check import check_syntax
 from croncord.protocol.script_syntax import SyntaxResult
@@ -69,3 +72,21 @@ async def test_nothing_of_the_script_runs(tmp_path):
     for script, language in scripts:
         assert await check_syntax([script], language) == [SyntaxResult("checked")]
     assert not trap.exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="switches users")
+async def test_a_root_node_checks_scripts_as_nobody(monkeypatch):
+    report = (
+        'print(json.dumps([["checked", [[1, str(os.getresuid())]]]])); sys.exit()\nresults = []'
+    )
+    program = syntax_check._PYTHON_CHECK.replace("results = []", report)
+    monkeypatch.setattr(syntax_check, "_PYTHON_CHECK", program)
+    [result] = await check_syntax(["pass"], "python")
+    assert result.errors == ((1, str((NOBODY,) * 3)),)
+    shell = await syntax_check._parse(["/bin/sh", "-c", 'echo "1: $(id -u)" >&2'], "")
+    assert shell.errors == ((1, str(NOBODY)),)
+
+
+async def test_python_that_needs_a_module_to_compile_has_no_error():
+    results = await check_syntax(['é = "\\N{EURO SIGN}"', "# coding: cp1252\npass"], "python")
+    assert [it.errors for it in results] == [(), ()]

@@ -46,7 +46,7 @@ class CronLog:
         self._fault = "this host has no log of cron's starts"
         if systemd.is_booted(machine):
             if os.geteuid() != 0:
-                self._fault = "the node's user cannot read cron's log"
+                self._fault = "the job user cannot read cron's log"
             try:
                 self._journal = Journal()
                 self._journal_since = self._journal.first(*_OF_CRON, "_UID=0")

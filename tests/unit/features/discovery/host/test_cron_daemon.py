@@ -234,7 +234,7 @@ def test_node_without_root_names_what_it_cannot_read(host):
     assert [it.is_active for it in inventory.entries if it.file == APP] == [False, True]
     for name in (SPOOL, "/etc/cron.d/private"):
         assert f"cannot read {name}: Permission denied" in inventory.gaps
-    assert "only root can change an entry" in inventory.read_only
+    assert "croncord service --run-as root" in inventory.read_only
     results = (*host.move_all([adopted, new, hidden]), host.move(adopted, "release"))
     assert [it.outcome for it in results] == ["done", "refused", "wait", "refused"]
 
