@@ -35,7 +35,7 @@ _CHECKS: Final = {
     ),
     CONTAINERS: (
         "container runtime",
-        "Install or start the runtime, and test it as the daemon's user; or remove container_runtime.",
+        "Install or start the runtime, and test it as the node's helper_user; or remove container_runtime.",
     ),
     VOLUMES: (
         "container volumes",
@@ -51,7 +51,7 @@ _CHECKS: Final = {
     ),
     SECRET_COMMAND: (
         "secret commands",
-        "Make the program executable for the daemon's user, or correct the secret_command setting.",
+        "Make the program executable for the node's helper_user, or correct the secret_command setting.",
     ),
 }
 FAULT_CHECKS: Final = frozenset(name for name, _ in _CHECKS.values())

@@ -469,9 +469,9 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     files_bytes: int | None = None
     """Size limit for artifacts in `$CRONCORD_FILES`; None for no such directory."""
     needs_own_user: bool = False
+    """See `JobRights`."""
     is_user_implied: bool = False
     """Whether the job has the default of level 7: root where allowed, but a container's own user."""
-    """See `JobRights`."""
     upstream_files: Path | None = None
     given_files: Path | None = None
     """The results of `Runner.fetch_files` and `fetch_input_files`. The run takes ownership of them."""

@@ -1,4 +1,4 @@
-"""A real node that is not root and reaches Docker through the group of its socket."""
+"""A real node that reaches Docker through the group of its socket, as its own user or `helper_user`."""
 
 import os
 import pwd
@@ -16,10 +16,12 @@ NOBODY = pwd.getpwnam("nobody")
 SCRIPT = 'id -u; umask 077; cd "$CRONCORD_FILES"; mkdir deep; echo 12345 > deep/kept'
 
 
-def test_user_of_the_image_applies_and_its_artifacts_are_stored_and_removed():
+@pytest.mark.parametrize("is_root", [False, True])
+def test_user_of_the_image_applies_and_its_artifacts_are_stored_and_removed(is_root):
     with private_runtime() as runtime, tempfile.TemporaryDirectory() as home:
         image = runtime.build("localhost/app:1", "USER 1000", files={"bin/chown": Path("false")})
-        fleet = Fleet(Path(home), 1, "--container-runtime=docker")
+        users = ("--job-user=nobody", "--helper-user=nobody")
+        fleet = Fleet(Path(home), 1, "--container-runtime=docker", *users)
         for path in (home, *Path(home).rglob("*")):
             os.chown(path, NOBODY.pw_uid, NOBODY.pw_gid)
         host = runtime.variables["DOCKER_HOST"]
@@ -27,6 +29,9 @@ def test_user_of_the_image_applies_and_its_artifacts_are_stored_and_removed():
         node = fleet["n1"]
         ids = (f"--reuid={NOBODY.pw_uid}", f"--regid={NOBODY.pw_gid}", f"--groups={group}")
         node.inside = ("setpriv", *ids)
+        if is_root:  # like a unit with SupplementaryGroups=, and a socket that is not root's
+            os.chown(host.removeprefix("unix://"), -1, 4242)
+            node.inside = ("setpriv", "--groups=4242", "env", "INVOCATION_ID=1")
         node.start(environment=os.environ | {"HOME": home, "DOCKER_HOST": host})
         with fleet:
             container = {"image": image, "network": "none"}

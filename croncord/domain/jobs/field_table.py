@@ -488,8 +488,8 @@ FIELDS: Final = (
     ),
     JobField("umask", "Umask", "--umask", "MASK", "file mode creation mask, as three octal digits; default 022", "Three octal digits."),
     JobField(
-        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a node that runs as root",
-        "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a node that runs as root.",
+        "nice", "Nice", "--nice", "N", "CPU priority, -20 to 19; a negative value requires a host that allows other users",
+        "From -20 to 19; a higher value means a lower CPU priority. A negative value requires a host that allows other users.",
     ),
     JobField(
         "ionice", "I/O priority", "--ionice", "CLASS",

@@ -32,6 +32,7 @@ keeps its children and open files (see `shim/takeover.py`), so an orderly kill i
 
 enum { LISTENERS = 8, RESULT_BYTES = 16 * 1024, HEADER_BYTES = 8, PAYLOAD_BYTES = 65535, PIPE_BYTES = 65536 };
 enum { STDOUT = 1, STDERR = 2, END = 9 };
+enum { STATUS_PIPE = 3 };
 
 static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0;
 static const double FIRST_SAMPLE_SECONDS = 0.25, SAMPLE_INTERVAL_MAX = 10.0;
@@ -53,6 +54,7 @@ static struct {
     pid_t main;
     int status, open_lines; /* the latter has the bits of the streams that are in the middle of a line */
     bool has_ended, has_children;
+    volatile int home_errno; /* why the script runs in `/`; set by its process, which shares this memory until exec */
     double started, ended, capture_started, sample_at;
     long long started_ms, bytes_left, spool_size, missing, max_rss_bytes, peak_bytes;
     double cpu_seconds;
@@ -83,13 +85,13 @@ static void hand_over(void) {
              "\"result\": %d, \"server\": %d, \"stdout\": %d, \"stderr\": %d, \"listeners\": [%s], "
              "\"main\": %d, \"status\": %d, \"has_ended\": %d, \"started\": %.6f, \"ended\": %.6f, \"started_ms\": %lld, "
              "\"capture_started\": %.6f, \"room\": %lld, \"spool_size\": %lld, \"missing\": %lld, \"open_lines\": %d, "
-             "\"cpu_seconds\": %.6f, \"max_rss_bytes\": %lld, \"peak_bytes\": %lld}",
+             "\"cpu_seconds\": %.6f, \"max_rss_bytes\": %lld, \"peak_bytes\": %lld, \"home_errno\": %d}",
              inherit(common.daemon), run.request->id, *run.request->cgroup != 0, inherit(run.launch_spec),
              inherit(run.spool), inherit(run.result), inherit(run.server), inherit(run.pipes[0]),
              inherit(run.pipes[1]), listeners,
              run.main, run.status, run.has_ended, run.started, run.ended, run.started_ms, run.capture_started,
              run.bytes_left, run.spool_size, run.missing, run.open_lines, run.cpu_seconds, run.max_rss_bytes,
-             run.peak_bytes);
+             run.peak_bytes, run.home_errno);
     snprintf(code, sizeof code, "/proc/self/fd/%d", inherit(common.code));
     char *argv[] = {(char *)common.python, "-I", "-S", "-X", "utf8", code, state, NULL};
     char *environment[] = {NULL};
@@ -301,6 +303,24 @@ static bool write_file(const char *name, const char *text) {
     return is_complete;
 }
 
+/* Switch to the script's user and directory, and check that it can read the script. */
+static bool enter_as_user(struct request *it) {
+    if (it->switches_user && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid)))
+        return false;
+    if (chdir(it->workdir) != 0) {
+        run.home_errno = errno;
+        if (!it->may_fall_back || chdir("/") != 0) return false;
+    }
+    return open(it->script, O_RDONLY | O_CLOEXEC) >= 0;
+}
+
+void exec_as_user(struct request *it) {
+    if (fcntl(STATUS_PIPE, F_SETFD, FD_CLOEXEC) == 0 && enter_as_user(it) && dprintf(STATUS_PIPE, "%d", run.home_errno) > 0)
+        execve(it->argv[0], it->argv, it->environment);
+    dprintf(STATUS_PIPE, "!");
+    _exit(127);
+}
+
 static void exec_script(struct request *it, int out, int err) {
     sigset_t none;
     setsid();
@@ -311,10 +331,7 @@ static void exec_script(struct request *it, int out, int err) {
     write_file(OOM_SCORE_FILE, common.script_oom_score); /* some sandboxes forbid it */
     /* Only a pipe's owner can open it as /dev/stdout. The script starts even if this fails. */
     if (it->switches_user) (void)!(fchown(out, it->uid, -1) || fchown(err, it->uid, -1));
-    if (it->switches_user && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid))) return;
-    if (dup2(out, 1) < 0 || dup2(err, 2) < 0 || chdir(it->workdir) != 0) return;
-    int script = open(it->script, O_RDONLY | O_CLOEXEC);
-    if (script >= 0) execve(it->argv[0], it->argv, it->environment);
+    if (dup2(out, 1) >= 0 && dup2(err, 2) >= 0 && enter_as_user(it)) execve(it->argv[0], it->argv, it->environment);
 }
 
 /* Start the script at its scheduled time. On failure, the Python shim retries and reports the error. */
@@ -419,7 +436,8 @@ static double total_cpu_seconds(void) {
 
 /* The text must match that of `json.dumps` exactly, because the daemon compares them. */
 static void write_result(void) {
-    char frame[HEADER_BYTES + 1024], exit_code[16] = "null", signal[16] = "null", cpu[32];
+    char frame[HEADER_BYTES + 1024], exit_code[16] = "null", signal[16] = "null", cpu[32], home[32] = "";
+    if (run.home_errno) snprintf(home, sizeof home, ", \"home_errno\": %d", run.home_errno);
     char *text = frame + HEADER_BYTES;
     snprintf(WIFEXITED(run.status) ? exit_code : signal, sizeof exit_code, "%d",
              WIFEXITED(run.status) ? WEXITSTATUS(run.status) : WTERMSIG(run.status));
@@ -429,9 +447,9 @@ static void write_result(void) {
     int length = snprintf(text, sizeof frame - HEADER_BYTES,
                           "{\"outcome\": \"exited\", \"started_ms\": %lld, \"finished_ms\": %lld, \"exit_code\": %s, "
                           "\"signal\": %s, \"cpu_seconds\": %s, \"max_rss_bytes\": %lld, \"signalled_ms\": null, "
-                          "\"survivors\": [], \"unseen\": \"\", \"detail\": \"\"%s}",
+                          "\"survivors\": [], \"unseen\": \"\", \"detail\": \"\"%s%s}",
                           run.started_ms, run.started_ms + (long long)((run.ended - run.started) * 1000), exit_code,
-                          signal, cpu, rss, run.missing ? GAP_FIELDS : "");
+                          signal, cpu, rss, home, run.missing ? GAP_FIELDS : "");
     if (pwrite(run.result, text, (size_t)length, 0) == length && ftruncate(run.result, length) == 0 && !run.missing)
         append(END, frame, (size_t)length); /* after a gap, the daemon marks it and ends the log */
 }

@@ -14,6 +14,7 @@ struct request {
     long long head_bytes;
     off_t latch; /* see `ask_ahead` in `launcher.py` */
     mode_t umask;
+    bool may_fall_back; /* whether `workdir` is only the home directory, which may be missing */
     bool switches_user; /* whether the script's process has to change its user */
     uid_t uid;
     gid_t gid, groups[GROUPS_MAX];
@@ -36,6 +37,9 @@ bool read_text(const char *path, char *text, size_t size);
 
 /* Send an event to the daemon; `meta` is JSON. */
 void send_event(const char *event, const char *id, const char *detail, const char *meta);
+
+/* Become the script of a Python shim; see `_spawn_as_user` in `shim/spawn.py`. */
+_Noreturn void exec_as_user(struct request *it);
 
 /* Run this newly forked process as the request's shim until the script exits. */
 _Noreturn void become_shim(struct request *it);

@@ -1,6 +1,7 @@
 /* The fork server for compiled shims, and the C counterpart of `shim/zygote.py`.
 
     zygote CODE PYTHON SOCKET       see `struct context`
+    zygote --switch-user USER DIRECTORY SCRIPT ARGUMENT...       see `switch_user`
 
     to the zygote    a request of NUL-terminated fields, see `croncord/node/process/launcher.py`
     from the zygote  JSON {"event": "ready" | "failed" | "gone" | "declined", "wish", "detail", "meta"}
@@ -66,6 +67,32 @@ void send_event(const char *event, const char *id, const char *detail, const cha
     send(common.daemon, message, (size_t)length, MSG_NOSIGNAL);
 }
 
+/* `text` has `may_fall_back`, the user and group, which are -1 for no switch, and the other groups. */
+static bool parse_user(char *text, struct request *it) {
+    long long may_fall_back, uid, gid;
+    int end;
+    if (sscanf(text, "%lld %lld %lld%n", &may_fall_back, &uid, &gid, &end) != 3) return false;
+    it->may_fall_back = may_fall_back;
+    it->switches_user = uid >= 0;
+    it->uid = (uid_t)uid;
+    it->gid = (gid_t)gid;
+    char *at = text + end;
+    while (*at && it->group_count < GROUPS_MAX) it->groups[it->group_count++] = (gid_t)strtoll(at, &at, 10);
+    return *at == 0;
+}
+
+/* Each variable has a prefix, so that those of the job, such as LD_PRELOAD, do not affect this process. */
+static int switch_user(char **argv) {
+    static const char prefix[] = "SCRIPT_";
+    struct request it = {.workdir = argv[3], .script = argv[4], .argv = argv + 5, .environment = environ};
+    if (!parse_user(argv[2], &it)) return 2;
+    for (char **variable = environ; *variable; variable++) {
+        if (strncmp(*variable, prefix, strlen(prefix)) != 0) return 2;
+        *variable += strlen(prefix);
+    }
+    exec_as_user(&it);
+}
+
 /* The request points into `text`, which must outlive it. */
 static bool parse(char *text, size_t length, struct request *it) {
     static char *fields[FIELDS_MAX + 1];
@@ -74,17 +101,12 @@ static bool parse(char *text, size_t length, struct request *it) {
     if (count < 8 || text[length - 1] != 0) return false;
     *it = (struct request){.id = fields[0], .directory = fields[1], .cgroup = fields[2], .latch = atoll(fields[3]),
                            .workdir = fields[4], .script = fields[5]};
-    long long arguments, umask, uid, gid;
+    long long arguments, umask;
     int end;
-    if (sscanf(fields[6], "%lf %lf %lld %lld %lld %lld %lld%n", &it->not_before, &it->timeout_seconds,
-               &it->head_bytes, &umask, &arguments, &uid, &gid, &end) != 7)
+    if (sscanf(fields[6], "%lf %lf %lld %lld %lld%n", &it->not_before, &it->timeout_seconds,
+               &it->head_bytes, &umask, &arguments, &end) != 5 || !parse_user(fields[6] + end, it))
         return false;
     it->umask = (mode_t)umask;
-    it->switches_user = uid >= 0;
-    it->uid = (uid_t)uid;
-    it->gid = (gid_t)gid;
-    for (char *at = fields[6] + end; *at && it->group_count < GROUPS_MAX;)
-        it->groups[it->group_count++] = (gid_t)strtoll(at, &at, 10);
     /* Both lists are NULL-terminated. The empty field between them is the slot for the first NULL. */
     if (arguments < 1 || 7 + (size_t)arguments >= count) return false;
     fields[7 + arguments] = fields[count] = NULL;
@@ -150,6 +172,7 @@ static void reap(void) {
 int main(int argc, char **argv) {
     static char text[REQUEST_BYTES];
     sigset_t watched;
+    if (argc > 5 && strcmp(argv[1], "--switch-user") == 0) return switch_user(argv);
     if (argc != 4) return 2;
     common.code = atoi(argv[1]);
     common.python = argv[2];

@@ -1,12 +1,13 @@
 """The executor for container jobs: the launch spec, the mounted files, and leftover containers.
 
-The run directory is open only to the daemon's user. The files in it that are mounted can therefore
+The run directory is open only to the runtime's user. The files in it that are mounted can therefore
 be open to everyone, which any user in the container needs.
 """
 
 import asyncio
 import contextlib
 import logging
+import os
 import pkgutil
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -14,7 +15,10 @@ from pathlib import Path
 from typing import IO, Final
 from weakref import WeakValueDictionary
 
+from msgspec.structs import replace
+
 from croncord.clock.own_thread import in_own_thread
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.domain.jobs.container_rules import Volume, parse_volume
 from croncord.node import executors
 from croncord.node.executors.container_host import may_be_separated, with_node_mounts
@@ -23,20 +27,22 @@ from croncord.node.executors.container_options import (
     container_name,
     container_user,
     create_arguments,
+    has_host_user,
     host_groups,
     identity_options,
+    is_limited,
     is_shell_optional,
     piped_variables,
     reclaim_options,
     shell_test_arguments,
     uses_entrypoint,
 )
-from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
+from croncord.node.executors.container_runtime import RuntimeFailure
 from croncord.node.helper_environment import helper_environment
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
-from croncord.node.process.job_users import Account, JobUsers, find_account
+from croncord.node.process.job_users import Account, JobUsers, can_enter, find_account
 from croncord.node.process.launcher import Answer
 from croncord.node.process.script import prepare_script
 from croncord.node.process.shim_code import copy_code, python_forker
@@ -77,7 +83,7 @@ class ContainerExecutor:
         """`unfinished` returns the attempts whose containers must stay."""
         self._runs = runs.absolute()
         self._settings = settings
-        self._runtime = Runtime(settings.runtime, dict(settings.cli_environment), CALL_SECONDS)
+        self._runtime = settings.client(CALL_SECONDS)
         self._unfinished = unfinished
         self._users = users
         self._pace = pace
@@ -93,7 +99,7 @@ class ContainerExecutor:
     async def start(self) -> None:
         self._code = copy_code(self._runs, _shim_modules())
         # Only `pull` gets this environment, for credential helpers. It stays out of the launch spec.
-        self._forker = python_forker(self._code, _ZYGOTE, helper_environment())
+        self._forker = python_forker(self._code, _ZYGOTE, helper_environment(self._settings.cli))
         self._forker.start()
         self._sweeper = asyncio.create_task(self._keep_sweeping(), name="leftover-containers")
 
@@ -114,6 +120,9 @@ class ContainerExecutor:
         launch_spec.write(draft)
         for mount in mounts:
             _open_to_all(Path(mount.source))
+        Path(draft.directory, rundir.RUNTIME).mkdir(mode=0o700)
+        if self._settings.helper:
+            _share(Path(draft.directory), mounts, self._settings.helper)
         supervision.order = draft.order
         supervision.open_spool()
         assert self._forker is not None, "it was started"
@@ -160,7 +169,10 @@ class ContainerExecutor:
 
     def _draw_up(self, request: LaunchRequest, now_ms: int) -> _Prepared:
         account = _job_account(self._users, request)
+        request = replace(request, user=_named_user(self._users, request, account))
+        settings = self._settings
         owner = find_account("")
+        self._check_access()
         script = prepare_script(request)
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
         files = launch_spec.named_files(request)
@@ -174,45 +186,56 @@ class ContainerExecutor:
             own_command = script.arguments(f"{MOUNT_POINT}/{rundir.SCRIPT}")
         command = own_command or request.container.args
         paths = {variable: f"{MOUNT_POINT}/{path}" for variable, path in files.items()}
-        arguments = partial(create_arguments, self._settings, request, account, mounts, command)
+        arguments = partial(create_arguments, settings, request, account, mounts, command)
         shell_test: ShellTest | None = None
         if is_shell_optional(request, command):
             shell_test = {
-                "arguments": shell_test_arguments(self._settings, request, account),
+                "arguments": shell_test_arguments(settings, request, account),
                 "fallback": arguments(has_shell=False),
             }
+        # The image's own user may do in a named volume whatever the runtime would do for it.
+        guarded = request.container.volumes if has_host_user(settings, request, account) else ()
         order: Order = launch_spec.common_fields(request, now_ms) | {
             "argv": list(own_command) or [""],
             "environment": launch_spec.job_environment(request) | paths,
             "files": f"{directory}/{rundir.FILES}" if files else None,
-            "uid": None,
-            "user": container_user(request, account),
+            "uid": settings.helper.uid if settings.helper else None,
+            "user": container_user(settings, request, account),
             "directory": request.working_directory and str(Path("/", request.working_directory)),
             "container": {
                 "runtime": self._runtime._asdict(),
                 "name": container_name(request.key),
-                "identity": identity_options(self._settings, request),
+                "identity": identity_options(settings, request),
                 "image": request.container.image,
                 "pull": request.container.pull,
                 "arguments": arguments(),
                 "entrypoint_arguments": list(command) if uses_entrypoint(request) else None,
                 "shell_test": shell_test,
-                "is_limited_user": account.is_other and account.uid != 0,
+                "is_limited_user": is_limited(settings, account),
                 "paths": {
-                    "volumes": [parse_volume(it).target for it in request.container.volumes],
+                    "volumes": [parse_volume(it).target for it in guarded],
                     "own_mounts": [mount.target for mount in mounts],
                     "working_directory": request.working_directory,
                 },
-                "groups": host_groups(request, account),
+                "groups": host_groups(settings, request, account),
                 "piped": piped_variables(request),
                 "named_volumes": [
                     it.source for it in map(parse_volume, request.container.volumes) if it.is_named
                 ],
                 "writable": [mount.source for mount in writable],
-                "reclaim": reclaim_options(self._settings, owner, writable),
+                "reclaim": reclaim_options(settings, settings.helper or owner, writable),
             },
         }
         return launch_spec.Draft(directory, order, request, owner, script.content), mounts
+
+    def _check_access(self) -> None:
+        """Rootless Podman mounts the run's files with the rights of its user."""
+        helper = self._settings.helper
+        if helper and not can_enter(helper, self._runs):
+            raise rundir.StartRefused(
+                f"the node's helper_user {helper.name}, who runs {self._settings.runtime}, cannot "
+                f"reach {self._runs}; run `chmod o+x` for each closed directory above it"
+            )
 
     async def _keep_sweeping(self) -> None:
         logged: set[str] = set()
@@ -257,6 +280,23 @@ def _job_account(users: JobUsers, request: LaunchRequest) -> Account:
         raise rundir.StartRefused(
             f"{error}; for a user of the image, set container.user instead of user"
         ) from None
+
+
+def _named_user(users: JobUsers, request: LaunchRequest, account: Account) -> str:
+    """Return the job's `user` if it asks for more than the host's default; otherwise empty."""
+    if request.is_user_implied or request.user == DEFAULT_JOB_USER:
+        return ""
+    # Root always replaces the image's user, even on a host whose job user it is.
+    return "" if request.user == users.default and account.uid != 0 else request.user
+
+
+def _share(directory: Path, mounts: Iterable[Volume], helper: Account) -> None:
+    """Give the runtime's user its files, and only then a way in, since it could plant links."""
+    for top in (directory / rundir.RUNTIME, *(Path(it.source) for it in mounts)):
+        for path in (top, *top.rglob("*")):
+            os.chown(path, helper.uid, helper.gid)
+    os.chown(directory, -1, helper.gid)
+    directory.chmod(0o710)
 
 
 def _open_to_all(top: Path) -> None:

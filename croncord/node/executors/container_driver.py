@@ -4,6 +4,8 @@ The container shim forks it, so that a slow runtime never blocks logs or kill re
 a socket. The shim sends a grace period to request a stop, and its exit also requests one. The
 driver sends JSON: a string for the run's log, a list of notes for it, or its `Report`.
 
+With a `helper_user`, the driver is that user, because it acts on what the runtime reports.
+
 Imported by the container shim: standard library only.
 """
 
@@ -20,7 +22,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache, partial
 from typing import Any, BinaryIO, Final, NamedTuple
 
@@ -64,6 +66,8 @@ REMOVED_BEFORE_START: Final = (
 )
 
 _NO_DAEMON = "the Docker daemon stopped responding while the container was running"
+_DOCKER_CONFIG = "docker-config"
+_OOM_FILE = "oom"
 _CLIENT_FAILURE = 125
 _POLL_SECONDS = 0.1
 _INSPECT_SECONDS = 0.5
@@ -124,6 +128,7 @@ class Driver:
         self._name = self._spec["name"]
         self._runtime = Runtime(**self._spec["runtime"])._replace(keeps_waiting=self._keeps_waiting)
         self._directory = directory
+        self._runtime_files = f"{directory}/{rundir.RUNTIME}"
         self._shim = shim
         self._tree: ContainerTree | None = None
         self._process_limit: ChangeWatch | None = None
@@ -136,7 +141,7 @@ class Driver:
         try:
             image = self._pull()
             if self._runtime.program == "docker":
-                place = f"{self._directory}/{rundir.DOCKER_CONFIG}"
+                place = f"{self._runtime_files}/{_DOCKER_CONFIG}"
                 environment = without_proxies(self._runtime.environment, place)
                 self._runtime = self._runtime._replace(environment=environment)
             self._warn_of_new_volumes()
@@ -198,7 +203,7 @@ class Driver:
         if policy == "never":
             raise RuntimeFailure(
                 f'the image {image} is not on this node, and container.pull is "never"; '
-                f"run `{program} pull` there as the daemon's user, or change container.pull"
+                f"run `{program} pull` there as the runtime's user, or change container.pull"
             )
         self._check_interruption()
         self._send(f"pulling the image {image}\n")
@@ -213,7 +218,7 @@ class Driver:
             raise RuntimeFailure(
                 f"cannot pull the image {image}: {error or 'it was removed at once'}. Check "
                 f"container.image; for a private registry, run `{program} login` on the node as the "
-                "daemon's user, or check its credential helper"
+                "runtime's user, or check its credential helper"
                 + ('. To use the copy on the node, set container.pull to "newer"' if local else "")
             )
         return local
@@ -396,7 +401,7 @@ class Driver:
             options["preexec_fn"] = lambda: _prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
         if self._runtime.program == "podman":  # it repeats its warnings, such as on cgroup v1
             arguments = ("--log-level=error", *arguments)
-        return self._runtime.spawn(command, *arguments, **options)
+        return self._runtime.spawn(command, *arguments, cwd=self._runtime_files, **options)
 
     # From the start to the end
 
@@ -533,7 +538,7 @@ class Driver:
 
     def _has_oom_file(self) -> bool:
         """Podman 4.3 never sets `OOMKilled`, but conmon creates a file in its working directory."""
-        return os.path.exists(f"{self._directory}/{rundir.OOM}")
+        return os.path.exists(f"{self._runtime_files}/{_OOM_FILE}")
 
     def _stop(self) -> State:
         """Send SIGTERM, then SIGKILL after the grace period, and wait for the confirmation."""
@@ -569,7 +574,9 @@ class Driver:
                 raise
             self._pause(_INSPECT_SECONDS)
             return self._inspect(tries - 1)
-        if state.is_running and self._tree is None:
+        # Root must not signal a process that the runtime of another user names.
+        is_trusted = not (self._runtime.ids and os.geteuid() == 0)
+        if state.is_running and self._tree is None and is_trusted:
             self._tree = find_tree(state)
         return state
 
@@ -651,7 +658,7 @@ class Driver:
         self.report = self.report._replace(**changes)
         self._send(self.report._asdict())
         # Only needed if the shim dies. `start_error` is left out, since it is not masked yet.
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError), _as_daemon():
             stored = self.report._replace(start_error="")
             rundir.write_json(self._directory, rundir.CONTAINER, stored._asdict())
 
@@ -664,6 +671,28 @@ class Driver:
         if self._shim:
             with contextlib.suppress(ConnectionError):  # `_pause` detects that the shim died
                 self._shim.send(json.dumps(message).encode())
+
+
+def become_runtime_user(ids: Sequence[int]) -> None:
+    """Switch users, but keep the saved ID for `_as_daemon`. The programs that it starts lose that."""
+    if ids:
+        uid, gid, *groups = ids
+        os.setgroups(groups)
+        os.setgid(gid)
+        os.setresuid(uid, uid, -1)
+
+
+@contextlib.contextmanager
+def _as_daemon() -> Iterator[None]:
+    _, effective, saved = os.getresuid()
+    if effective == saved:
+        yield
+        return
+    os.seteuid(saved)
+    try:
+        yield
+    finally:
+        os.seteuid(effective)
 
 
 def cleanup_note(order: Order, report: Report) -> str:

@@ -42,8 +42,7 @@ def mount_fault(settings: ContainerSettings, call_seconds: float) -> str:
     """Return why the runtime cannot mount the node's files; empty if it can. Blocks."""
     try:
         if may_be_separated(settings):
-            runtime = Runtime(settings.runtime, settings.cli_environment, call_seconds)
-            with_node_mounts(settings, runtime)
+            with_node_mounts(settings, settings.client(call_seconds))
     except (RuntimeFailure, StartRefused) as error:
         return str(error)
     return ""

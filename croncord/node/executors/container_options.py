@@ -1,7 +1,8 @@
 """The options with which podman or Docker creates a job's container.
 
 The runtime can have root's privileges, and the job's author chooses the image. These options keep
-the container within the rights that the job's user has on the host.
+the container within the rights that the job's user has on the host. The *runtime's user* calls the
+CLI: `helper_user`, or else the daemon's. Its jobs need no limits, nor do those of root.
 """
 
 import json
@@ -13,9 +14,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from croncord.clock.identity import OWN_IDENTITY, Identity
 from croncord.domain.capabilities import named_resources, offers, setting_for
 from croncord.domain.jobs.container_rules import Volume, image_error, parse_volume
 from croncord.domain.model import Container
+from croncord.node.executors.container_runtime import Runtime
 from croncord.node.executors.container_variables import (
     READ_PIPED,
     SHELL_TEST_EXIT_CODE,
@@ -27,13 +30,13 @@ from croncord.node.executors.container_volumes import (
     host_volume,
     resolve_volume,
 )
+from croncord.node.process.job_users import Account, JobUsers
 from croncord.node.shim.order import Reclaim
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
 
 if TYPE_CHECKING:
     from croncord.config.settings import Settings
-    from croncord.node.process.job_users import Account
 
 _PROXIES: Final = tuple(
     spelling
@@ -61,12 +64,23 @@ class ContainerSettings(NamedTuple):
     allowed_volumes: Mapping[Path, bool]
     """The host paths that jobs may mount, and whether each is read-only."""
     cli_environment: Mapping[str, str]
-    """The complete environment of the runtime's CLI."""
+    """The result of `cli_variables`."""
     data_dir: Path
     allowed_names: tuple[str, ...] = ()
     """The capabilities for named volumes and networks."""
     node_mounts: tuple[NodeMount, ...] = ()
     """Empty unless the node runs in a container of the same runtime."""
+    helper: Account | None = None
+    """The runtime's user, unless it is the daemon's."""
+
+    @property
+    def cli(self) -> Identity:
+        """The IDs and the complete environment of the runtime's CLI."""
+        helper = self.helper.identity if self.helper else OWN_IDENTITY
+        return Identity(helper.ids, {**self.cli_environment, **helper.variables})
+
+    def client(self, call_seconds: float) -> Runtime:
+        return Runtime(self.runtime, self.cli.variables, call_seconds, ids=self.cli.ids)
 
     @property
     def is_remote(self) -> bool:
@@ -85,18 +99,24 @@ def container_settings(
     """Return None for a node without a runtime. `environment` is the daemon's."""
     if settings.container_runtime == "none":
         return None
-    inherited = {
+    helper = JobUsers.of(settings).helpers_account()
+    return ContainerSettings(
+        settings.container_runtime,
+        settings.container_volumes,
+        cli_variables(environment),
+        settings.data_dir,
+        settings.container_names,
+        helper=helper if helper.is_other else None,
+    )
+
+
+def cli_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return those of the daemon's variables that the runtime's CLI inherits."""
+    return {
         name: value
         for name, value in environment.items()
         if name in _CLI_VARIABLES or name.startswith(_CLI_PREFIXES)
     }
-    return ContainerSettings(
-        settings.container_runtime,
-        settings.container_volumes,
-        inherited,
-        settings.data_dir,
-        settings.container_names,
-    )
 
 
 def container_name(key: LogKey) -> str:
@@ -107,7 +127,7 @@ def container_name(key: LogKey) -> str:
 def create_arguments(
     settings: ContainerSettings,
     request: LaunchRequest,
-    account: "Account",
+    account: Account,
     mounts: Sequence[Volume],
     command: Sequence[str],
     *,
@@ -115,7 +135,7 @@ def create_arguments(
 ) -> list[str]:
     """Return what follows `RUNTIME create` and the options of `pass_variables`.
 
-    `account` comes from `job_account`, `mounts` are CronCord's own, and `command` runs in the
+    `account` is the job's, `mounts` are CronCord's own, and `command` runs in the
     container, or follows the ENTRYPOINT if the job uses it. Pass the result to `complete_command`,
     and call `check_limits` between `create` and `start`. Blocks. Raises StartRefused.
     """
@@ -175,30 +195,32 @@ def uses_entrypoint(request: LaunchRequest) -> bool:
     return container.use_entrypoint or not (request.script or container.command)
 
 
-def container_user(request: LaunchRequest, account: "Account") -> str:
+def container_user(settings: ContainerSettings, request: LaunchRequest, account: Account) -> str:
     """Return the user for the run record; empty if the image decides."""
-    if _has_host_user(request, account) or _keeps_daemon_user(request, account):
+    if has_host_user(settings, request, account) or _keeps_runtime_user(request, account):
         return account.name
     return request.container.user
 
 
 def reclaim_options(
-    settings: ContainerSettings, account: "Account", mounts: Sequence[Volume]
+    settings: ContainerSettings, account: Account, mounts: Sequence[Volume]
 ) -> Reclaim | None:
-    """Describe the helper that gives the files in `mounts` to `account`, the daemon's."""
+    """Describe the helper that gives the files in `mounts` to `account`, the runtime's user."""
     if account.uid == 0 or not settings.is_remote:
         return None
     options = [f"--label={settings.owner_label}", "--security-opt=label=disable"]
     return {
         "options": [*options, *(_own_mount_option(settings, it) for it in mounts)],
-        "arguments": ["-hR", _daemon_user(settings, account), *(it.target for it in mounts)],
+        "arguments": ["-hR", _runtime_user(settings, account), *(it.target for it in mounts)],
     }
 
 
-def host_groups(request: LaunchRequest, account: "Account") -> list[int]:
+def host_groups(settings: ContainerSettings, request: LaunchRequest, account: Account) -> list[int]:
     """Return the groups that `container_groups` must verify; empty if groups give no access."""
-    reaches_host = request.container.volumes or request.container.network == "host"
-    return sorted({account.gid, *account.groups}) if account.is_other and reaches_host else []
+    if not (is_limited(settings, account) and has_host_user(settings, request, account)):
+        return []
+    is_isolated = not request.container.volumes and request.container.network != "host"
+    return [] if is_isolated else sorted({account.gid, *account.groups})
 
 
 def piped_variables(request: LaunchRequest) -> list[str]:
@@ -213,7 +235,7 @@ def is_shell_optional(request: LaunchRequest, command: Sequence[str]) -> bool:
 
 
 def shell_test_arguments(
-    settings: ContainerSettings, request: LaunchRequest, account: "Account"
+    settings: ContainerSettings, request: LaunchRequest, account: Account
 ) -> list[str]:
     """Return `create_arguments` for a container that only shows whether /bin/sh works."""
     command = ("/bin/sh", "-c", f"exit {SHELL_TEST_EXIT_CODE}")
@@ -228,8 +250,10 @@ def shell_test_arguments(
         private_environment={},
         secrets={},
     )
-    if _keeps_daemon_user(request, account):  # the image's USER may not exist
-        container = replace(container, user=_daemon_user(settings, account))
+    if has_host_user(settings, request, account):
+        isolated = replace(isolated, user=account.name)
+    elif _keeps_runtime_user(request, account):  # the image's USER may not exist
+        container = replace(container, user=_runtime_user(settings, account))
         isolated = replace(isolated, container=container)
     return create_arguments(settings, isolated, account, (), command)
 
@@ -268,18 +292,24 @@ def _docker_options(_request: LaunchRequest, program: str) -> list[str]:
 
 
 def _user_options(
-    settings: ContainerSettings, request: LaunchRequest, account: "Account"
+    settings: ContainerSettings, request: LaunchRequest, account: Account
 ) -> Iterator[str]:
-    """Limit only other users than the daemon's, whose scripts can call the runtime themselves."""
     image_user = request.container.user
-    if not _has_host_user(request, account):
+    if not has_host_user(settings, request, account):
+        if is_limited(settings, account):  # a script could open its devices through /proc/PID/root
+            yield "--cap-drop=MKNOD"
         if image_user:
             yield f"--user={image_user}"
-        elif _keeps_daemon_user(request, account):
-            yield f"--user={_daemon_user(settings, account)}"
+        elif _keeps_runtime_user(request, account):
+            yield f"--user={_runtime_user(settings, account)}"
             if not _is_rootless(settings, account):
                 yield "--cap-drop=ALL"
         return
+    if image_user and not request.user:
+        raise StartRefused(
+            "container.user cannot apply, because a container with a host path or the host network "
+            f"runs as {account.name}; remove container.user, or use a named volume and another network"
+        )
     if image_user:
         raise StartRefused(
             f"container.user cannot apply, because the job runs as {account.name}; "
@@ -292,23 +322,42 @@ def _user_options(
     yield f"--user={account.uid}:{account.gid}"
     if settings.runtime == "podman":  # with Docker, the resulting groups cannot be verified
         yield from (
-            f"--group-add={it}" for it in host_groups(request, account) if it != account.gid
+            f"--group-add={it}"
+            for it in host_groups(settings, request, account)
+            if it != account.gid
         )
 
 
-def _has_host_user(request: LaunchRequest, account: "Account") -> bool:
-    """Return whether the job's `user` overrides the image's."""
-    return account.is_other or (account.uid == 0 and bool(request.user))
+def is_limited(settings: ContainerSettings, account: Account) -> bool:
+    """Return whether the job's user lacks the rights of the runtime's user."""
+    is_helper = settings.helper is not None and account.uid == settings.helper.uid
+    return account.is_other and not is_helper
 
 
-def _keeps_daemon_user(request: LaunchRequest, account: "Account") -> bool:
-    """Return whether host paths need a daemon that is not root to be the container's user."""
-    has_host_path = any(not parse_volume(it).is_named for it in request.container.volumes)
-    return has_host_path and not (account.is_other or account.uid == 0 or request.container.user)
+def has_host_user(settings: ContainerSettings, request: LaunchRequest, account: Account) -> bool:
+    """Return whether the job's account overrides the image's user.
+
+    `request.user` is empty for a job that names no other user than the host's job user.
+    """
+    if not is_limited(settings, account):
+        return account.uid == 0 and bool(request.user)
+    return bool(request.user) or _has_host_path(request) or request.container.network == "host"
 
 
-def _daemon_user(settings: ContainerSettings, account: "Account") -> str:
-    """Return the daemon's user and group as a container sees them.
+def _has_host_path(request: LaunchRequest) -> bool:
+    return any(not parse_volume(it).is_named for it in request.container.volumes)
+
+
+def _keeps_runtime_user(request: LaunchRequest, account: Account) -> bool:
+    """Return whether host paths need the runtime's user, if it is not root, as the container's.
+
+    It applies only without `has_host_user`.
+    """
+    return _has_host_path(request) and not (account.uid == 0 or request.container.user)
+
+
+def _runtime_user(settings: ContainerSettings, account: Account) -> str:
+    """Return the runtime's user and group as a container sees them.
 
     That is user 0 in a rootless runtime. With the `docker` group, the container has no
     capabilities.
@@ -316,8 +365,8 @@ def _daemon_user(settings: ContainerSettings, account: "Account") -> str:
     return "0:0" if _is_rootless(settings, account) else f"{account.uid}:{account.gid}"
 
 
-def _is_rootless(settings: ContainerSettings, account: "Account") -> bool:
-    """Return whether the runtime runs as the daemon's user, who is not root."""
+def _is_rootless(settings: ContainerSettings, account: Account) -> bool:
+    """Return whether the runtime itself runs as its user, who is not root."""
     is_podman = settings.runtime == "podman"
     address = settings.cli_environment.get("CONTAINER_HOST" if is_podman else "DOCKER_HOST")
     if not address:
@@ -350,8 +399,10 @@ def _capped(kind: int, wanted: int) -> int:
     return wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
 
 
-def _volume_option(settings: ContainerSettings, text: str, account: "Account") -> str:
-    volume = resolve_volume(text, settings.allowed_volumes, settings.data_dir, account)
+def _volume_option(settings: ContainerSettings, text: str, account: Account) -> str:
+    volume = resolve_volume(
+        text, settings.allowed_volumes, settings.data_dir, account, settings.helper
+    )
     source, target, is_read_only = host_volume(settings.node_mounts, volume, settings.data_dir)
     if not volume.is_named:
         return mount_option(settings, Path(source), target, is_read_only=is_read_only)

@@ -5,9 +5,10 @@ Imported by the container shim: standard library only.
 
 import itertools
 import json
+import os
 import select
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 _MESSAGE_CHARACTERS: Final = 400
@@ -65,10 +66,15 @@ class Runtime(NamedTuple):
     call_seconds: float
     keeps_waiting: Callable[[int], bool] | None = None
     """Gets the number of times that a call has used up `call_seconds`, and may extend it."""
+    ids: Sequence[int] = ()
+    """The user, group and supplementary groups of `helper_user`; empty for the daemon's own."""
 
     def spawn(
         self, *arguments: str, variables: Mapping[str, str] | None = None, **options: Any
     ) -> subprocess.Popen[bytes]:
+        if self.ids and os.geteuid() == 0:  # a driver is that user already
+            uid, gid, *groups = self.ids
+            options |= {"user": uid, "group": gid, "extra_groups": groups}
         try:
             return subprocess.Popen(  # noqa: S603  no shell, and the node chooses the program
                 [self.program, *arguments],

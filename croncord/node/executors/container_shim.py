@@ -25,6 +25,7 @@ from croncord.node.executors.container_driver import (
     REMOVED_BEFORE_START,
     Driver,
     Report,
+    become_runtime_user,
     cleanup_note,
     result_fields,
 )
@@ -139,12 +140,11 @@ class ContainerShim(Shim):
         return Launched(driver.pid, stdout, stderr, "", boottime())
 
     def _fork(self, work: Callable[[Driver], None], *descriptors: int) -> DriverProcess:
-        self._driver = DriverProcess(
-            lambda shim: work(Driver(self._order, ".", self._report, shim)),
-            descriptors,
-            self._loop,
-            self._on_message,
-        )
+        def drive(shim: socket.socket) -> None:
+            become_runtime_user(self._spec["runtime"]["ids"])
+            work(Driver(self._order, ".", self._report, shim))
+
+        self._driver = DriverProcess(drive, descriptors, self._loop, self._on_message)
         return self._driver
 
     def _on_message(self, message: str | list[str] | dict[str, Any]) -> None:

@@ -86,23 +86,29 @@ def _unescaped(field: bytes) -> str:
 
 
 def resolve_volume(
-    text: str, allowed: Mapping[Path, bool], data_dir: Path, account: "Account"
+    text: str,
+    allowed: Mapping[Path, bool],
+    data_dir: Path,
+    account: "Account",
+    helper: "Account | None" = None,
 ) -> Volume:
     """Return an entry of `container.volumes` with its links resolved. Blocks. Raises StartRefused.
 
-    `allowed` says for each path of `container_volume` whether it is read-only.
+    `allowed` says for each path of `container_volume` whether it is read-only. `helper` runs the
+    runtime, unless the daemon's user does.
     """
+    runtime_uid = helper.uid if helper else os.geteuid()
     try:
         volume = parse_volume(text)
         if volume.is_named:
             return volume
         source = _resolved(Path(volume.source))
-        is_read_only = _check_allowed(source, allowed)
+        is_read_only = _check_allowed(source, allowed, runtime_uid)
         _check_data_directory(source, _resolved(data_dir))
         if is_read_only:
             _check_read_only(source, volume)
         _check_reachable(source, account)
-        _check_stable(source)
+        _check_stable(source, runtime_uid)
     except ValueError as error:
         raise StartRefused(f"the volume {text} {error}") from None
     except OSError as error:
@@ -121,7 +127,7 @@ def _resolved(path: Path) -> Path:
     return Path(os.path.realpath(path))
 
 
-def _check_allowed(source: Path, allowed: Mapping[Path, bool]) -> bool:
+def _check_allowed(source: Path, allowed: Mapping[Path, bool], runtime_uid: int) -> bool:
     """Return whether the nearest allowed path above `source`, or any below it, is read-only."""
     real = {path: _resolved(path) for path in allowed}
     above = [path for path in allowed if source.is_relative_to(real[path])]
@@ -131,7 +137,7 @@ def _check_allowed(source: Path, allowed: Mapping[Path, bool]) -> bool:
             "resolved, to the node's container_volume setting"
         )
     nearest = max(above, key=lambda path: len(real[path].parts))
-    _check_stable(nearest)
+    _check_stable(nearest, runtime_uid)
     return allowed[nearest] or any(allowed[it] and real[it].is_relative_to(source) for it in real)
 
 
@@ -177,9 +183,9 @@ def _check_reachable(source: Path, account: "Account") -> None:
         )
 
 
-def _check_stable(path: Path) -> None:
-    """Raise ValueError if a user other than root and the daemon's can redirect the path."""
-    trusted = (0, os.geteuid())
+def _check_stable(path: Path, runtime_uid: int) -> None:
+    """Raise ValueError if a user other than root and the runtime's can redirect the path."""
+    trusted = (0, runtime_uid)
     for step in (*reversed(path.parents), path)[1:]:
         parent = step.parent.stat()
         entry = step.lstat()
@@ -189,8 +195,8 @@ def _check_stable(path: Path) -> None:
             raise ValueError(
                 f"is not safe to mount, because another user can replace {step} with a symbolic "
                 f"link; mount {step.parent} instead, or make that directory writable only for "
-                "root or the daemon's user"
+                "root or the runtime's user"
             )
         if stat.S_ISLNK(entry.st_mode):
             step.stat()  # raises for a loop of links
-            _check_stable(step.parent / step.readlink())
+            _check_stable(step.parent / step.readlink(), runtime_uid)

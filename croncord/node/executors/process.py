@@ -48,6 +48,8 @@ class ProcessExecutor:
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
         with self._launcher.ask_ahead(draft.directory, cgroup, plan) as compiled:
+            if compiled is None:  # a compiled shim that hands over would leak descriptors to it
+                draft.order["switch_program"] = self._launcher.switch_program
             try:
                 launch_spec.write(draft)
                 supervision.order = draft.order

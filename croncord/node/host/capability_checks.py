@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from croncord.config.settings import Settings
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.node.executors.container_options import ContainerSettings, container_settings
 from croncord.node.host.vitals import VitalsProbe
+from croncord.node.process.job_users import Account, JobUsers, can_enter, permits
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.protocol.capability_faults import VAULT_LEASES, VOLUMES, bounded_faults
 from croncord.storage.memory_file import create_memory_file
@@ -42,9 +44,10 @@ def checks_for(
     if settings.vault_address:
         checks[VAULT] = stores.vault_fault
         checks[VAULT_LEASES] = stores.lease_fault
+    examine = partial(_not_executable, JobUsers.of(settings).helpers_account())
     for name, path in settings.secret_commands.items():
         setting = f"secret_command {name}"
-        checks[SECRET_COMMAND + name] = _FileCheck(setting, _not_executable, [Path(path)])
+        checks[SECRET_COMMAND + name] = _FileCheck(setting, examine, [Path(path)])
     return checks
 
 
@@ -99,7 +102,8 @@ async def _runtime_fault(settings: ContainerSettings) -> str:
                 (runtime, "ps", "--quiet", f"--filter=label={settings.owner_label}"),
                 seconds=TIMEOUT_SECONDS,
                 stderr_file=errors,
-                env=settings.cli_environment,
+                env=settings.cli.variables,
+                ids=settings.cli.ids,
                 new_session=True,
             )
             text = os.pread(errors.fileno(), _STDERR_BYTES, 0).decode(errors="replace")
@@ -146,7 +150,10 @@ def _missing(path: Path) -> str:
     return ""
 
 
-def _not_executable(path: Path) -> str:
-    if os.access(path, os.X_OK) and path.is_file():
+def _not_executable(user: Account, path: Path) -> str:
+    if not (os.access(path, os.X_OK) and path.is_file()):
+        return _missing(path) or f"{path} is not an executable file"
+    if not user.is_other:
         return ""
-    return _missing(path) or f"{path} is not an executable file"
+    is_open = can_enter(user, path.resolve().parent) and permits(user, path.stat(), os.X_OK)
+    return "" if is_open else f"{user.name} cannot execute {path}"

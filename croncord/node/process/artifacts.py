@@ -49,7 +49,6 @@ NAMED_MAX: Final = 100
 NAMED_IN_RECORD_MAX: Final = 3
 
 _STORED_AT_ONCE = 4 * (HEADER_BYTES + PAYLOAD_BYTES_MAX)
-_CREATE = os.O_CREAT | os.O_WRONLY | os.O_TRUNC
 _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
@@ -132,7 +131,7 @@ async def _store(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: dat
 
 async def _upload(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: datetime) -> LogInfo:
     at = await logs.open(key.files, started_at=started_at)
-    descriptor = os.open(packed, os.O_RDONLY)
+    descriptor = rundir.open_file(str(packed), os.O_RDONLY)
     try:
         while frames := os.pread(descriptor, _STORED_AT_ONCE, at):
             at = await logs.append(key.files, at, frames)
@@ -267,7 +266,7 @@ def _pack(directory: Path, order: Order) -> dict[str, Any]:
     top = os.open(files, _OPEN | os.O_DIRECTORY)
     try:
         place = directory / rundir.CONTENTS
-        with os.fdopen(os.open(place, _CREATE, 0o600), "wb") as target:
+        with os.fdopen(rundir.create_file(str(place)), "wb") as target:
             packer = _Packer(target, bytes_max, order["uid"])
             for found in _entries(top):
                 try:

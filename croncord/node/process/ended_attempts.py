@@ -59,8 +59,10 @@ class EndedAttempts:
 
     def conclusion(self, key: LogKey) -> Conclusion:
         """Read it. Raises OSError, msgspec.DecodeError."""
-        path = self.directory(key) / rundir.CONCLUSION
-        return self.unsaved.get(key) or msgspec.json.decode(path.read_bytes(), type=Conclusion)
+        if key in self.unsaved:
+            return self.unsaved[key]
+        with open(self.directory(key) / rundir.CONCLUSION, "rb", opener=rundir.open_file) as file:
+            return msgspec.json.decode(file.read(), type=Conclusion)
 
     def add(self, key: LogKey, conclusion: Conclusion) -> None:
         """Unless it is `unsaved` afterwards, its run directory may be removed."""
@@ -71,8 +73,8 @@ class EndedAttempts:
             self.root.mkdir(mode=0o700, exist_ok=True)
             draft = new_files_directory(self._runs, key, self.root.name)
             for name in (rundir.SPOOL, *artifacts):
-                os.link(source / name, draft / name)
-                with (draft / name).open("rb") as file:
+                os.link(source / name, draft / name, follow_symlinks=False)
+                with open(draft / name, "rb", opener=rundir.open_file) as file:
                     os.fsync(file)
             write_private(draft / rundir.CONCLUSION, msgspec.json.encode(conclusion))
             draft.rename(self.directory(key))
@@ -148,6 +150,6 @@ def _drop(directory: Path) -> None:
             missing += sum(
                 len(it.payload) if it.is_output else gap_bytes(it) for it in spool.frames
             )
-    (directory / rundir.DROPPED).touch(mode=0o600)
+    os.close(rundir.create_file(f"{directory}/{rundir.DROPPED}"))
     (directory / rundir.CONTENTS).unlink(missing_ok=True)
     write_private(directory / rundir.SPOOL, encode_gap(missing, 0) if missing else b"")

@@ -102,6 +102,8 @@ class JobHome:
             )
 
     def _update(self, owner: tuple[int, int]) -> None:
+        if owner[0] != os.geteuid() and self._home.is_symlink():
+            return  # that user may have chosen its target, such as /etc/cron.d
         record = self._read_record()
         if _create_directory(self._home, owner):
             record.linked = []
@@ -118,7 +120,7 @@ class JobHome:
             record.to_move = [name for name in record.linked if self._should_move(name, owner)]
             self._store(record)
         if record.to_move:
-            for name in record.to_move:
+            for name in filter(self._is_users_name, record.to_move):
                 self._move(name, owner)
             self._store(_Record(self._user_files(), to_move=[]))
 
@@ -137,6 +139,11 @@ class JobHome:
             and path.name not in self._node_names
             and not _is_link(path, self._home)
         )
+
+    def _is_users_name(self, name: str) -> bool:
+        """Check a name from the record, which the user's jobs could write before an upgrade."""
+        is_entry = name not in ("", ".", "..") and "/" not in name
+        return is_entry and not _is_of_node(self._data_dir / name) and name not in self._node_names
 
     def _link_user_files(self, record: _Record, owner: tuple[int, int]) -> None:
         names = self._user_files()

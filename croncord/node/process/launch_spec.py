@@ -8,6 +8,7 @@ import errno
 import json
 import os
 import posixpath
+import resource
 import shlex
 import shutil
 import subprocess
@@ -43,6 +44,8 @@ UNBUFFERED: Final = "PYTHONUNBUFFERED"
 """Makes Python scripts print immediately instead of buffering until they exit."""
 
 _DRAFT_PREFIX = ".new-"
+_NICE_CEILING = 20
+"""The limit RLIMIT_NICE counts down from this value."""
 
 
 def directory_name(key: LogKey) -> str:
@@ -99,6 +102,8 @@ def draw_up(
             "run `croncord service --run-as root` here"
         )
     account = users.account(request.user, needs_own_user=request.needs_own_user)
+    if account.is_other and not users.allows_others:
+        _check_nice(request.nice, account)
     account = account._replace(home=job_home.prepare(account.home, account.uid, account.gid))
     prepared = prepare_script(request)
     name = directory_name(request.key)
@@ -133,6 +138,21 @@ def draw_up(
     if request.run_like:
         _start_like_cron(order, request.run_like, account)
     return Draft(directory, order, request, account, prepared.content, homes)
+
+
+def _check_nice(nice: int, account: Account) -> None:
+    """Refuse a priority that only root, who applies it, could give itself."""
+    if not nice:
+        return
+    limit, _ = resource.getrlimit(resource.RLIMIT_NICE)
+    if limit == resource.RLIM_INFINITY:
+        return
+    lowest = min(os.getpriority(os.PRIO_PROCESS, 0), _NICE_CEILING - limit)
+    if nice < lowest:
+        raise StartRefused(
+            f"cannot set nice to {nice}, because {account.name} may not go below {lowest} on this "
+            "node; raise the value, or run `croncord service --run-as root` here"
+        )
 
 
 def _start_like_cron(order: Order, kind: str, account: Account) -> None:
@@ -301,7 +321,7 @@ def _fresh(runs: str | Path, key: LogKey) -> str:
 
 
 def _write(path: str | Path, content: bytes, mode: int) -> None:
-    descriptor = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, mode)
+    descriptor = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC | os.O_NOFOLLOW, mode)
     try:
         while content:
             content = content[os.write(descriptor, content) :]

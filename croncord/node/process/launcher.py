@@ -21,7 +21,7 @@ from typing import IO, Any, Final
 from croncord.node.process.forker import Declined, Forker, Meta
 from croncord.node.process.shim_code import BASE_PYTHON, copy_code, python_forker
 from croncord.node.shim.order import Order, head_bytes
-from croncord.node.shim.spawn import is_plain
+from croncord.node.shim.spawn import is_plain, user_argument
 
 log = logging.getLogger(__name__)
 
@@ -55,6 +55,11 @@ class Launcher:
     def pid(self) -> int:
         """The PID of the zygote that forks most shims; 0 if there is none."""
         return next((it.pid for it in (self._compiled, self._python) if it and it.pid), 0)
+
+    @property
+    def switch_program(self) -> str:
+        """The value of `Order.switch_program`."""
+        return str(PROGRAM) if self._compiled and not self._compiled.has_given_up else ""
 
     async def start(self) -> None:
         """Start the zygote that forks most shims, and log which that is. Raises OSError."""
@@ -160,21 +165,21 @@ async def _start_compiled(code: IO[bytes]) -> Forker | None:
 
 def plan_of(order: Order, *, has_secrets: bool) -> tuple[str, ...]:
     """Encode a launch spec for the compiled shim; empty if that shim cannot handle it."""
-    if has_secrets or order["log_texts"] or not is_plain({**order, "uid": None}):
+    if has_secrets or order["log_texts"] or not is_plain(order):
         return ()
     head = head_bytes(order)
     timeout_seconds = -1 if order["timeout_seconds"] is None else order["timeout_seconds"]
-    account = (-1, -1) if order["uid"] is None else (order["uid"], order["gid"], *order["groups"])
     numbers = (order["not_before"], timeout_seconds, head, order["umask"], len(order["argv"]))
     plan = (
         order["directory"],
         order["script"],
-        " ".join(map(str, (*numbers, *account))),
+        " ".join(map(str, (*numbers, user_argument(order)))),
         *order["argv"],
         "",
         *(f"{name}={value}" for name, value in order["environment"].items()),
     )
-    return plan if _can_be_sent(plan, order["environment"]) and len(account) < _GROUPS_MAX else ()
+    has_few_groups = len(order["groups"]) <= _GROUPS_MAX
+    return plan if has_few_groups and _can_be_sent(plan, order["environment"]) else ()
 
 
 def _can_be_sent(plan: tuple[str, ...], environment: Mapping[str, Any]) -> bool:

@@ -15,7 +15,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from croncord.clock.identity import Identity
 from croncord.domain.runs.record import milliseconds
+from croncord.node.process.recorded_process import read_process
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, marks_of, send
@@ -46,12 +48,16 @@ def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:
 
 
 async def conclude(
-    directory: Path, key: LogKey, meta: dict[str, Any] | None, killed_at: datetime | None
+    directory: Path,
+    key: LogKey,
+    meta: dict[str, Any] | None,
+    killed_at: datetime | None,
+    cli: Identity,
 ) -> dict[str, Any]:
     """Terminate the remaining processes of an attempt whose shim died, and return its result.
 
     `meta` is the content of the shim's `meta` file. `killed_at` is set if the daemon killed the
-    shim because it did not respond.
+    shim because it did not respond. `cli` calls the container runtime.
     """
     started_ms = (rundir.read_json(str(directory), rundir.MAIN) or {}).get("started_ms")
     order = read_order(str(directory))
@@ -69,7 +75,7 @@ async def conclude(
         # Nodes without container jobs do not load this code.
         from croncord.node.executors.container_recovery import end_container  # noqa: PLC0415
 
-        cleanup = await end_container(directory, order, has_rebooted=has_rebooted)
+        cleanup = await end_container(directory, key, order, cli, has_rebooted=has_rebooted)
     elif not has_rebooted:
         group = _group(directory)
         find = _finder(directory, key, group)
@@ -100,9 +106,8 @@ def _shutdown_ms(directory: Path, sigterm_from: int | None) -> int | None:
 def _shim_errors(directory: Path) -> str:
     """Return the end of the shim's standard error, which is deleted with the run directory."""
     try:
-        # A script of the same user may have replaced the file with a link or a FIFO.
-        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
-        with os.fdopen(os.open(directory / rundir.ERRORS_FILE, flags), "rb") as file:
+        descriptor = rundir.open_file(f"{directory}/{rundir.ERRORS_FILE}", os.O_RDONLY)
+        with os.fdopen(descriptor, "rb") as file:
             file.seek(max(0, os.fstat(file.fileno()).st_size - _ERROR_BYTES))
             return file.read(_ERROR_BYTES).decode(errors="replace").strip()
     except OSError:  # the compiled shim creates none
@@ -131,7 +136,7 @@ def _finder(
     directory: Path, key: LogKey, group: Cgroup | None, shim: Process | None = None
 ) -> Callable[[], Iterator[Process]]:
     marks = marks_of(key.run_id, key.attempt)
-    main_info = rundir.read_json(str(directory), rundir.MAIN)
+    main_info = read_process(directory, rundir.MAIN)
     main = (main_info["pid"], main_info["started"]) if main_info else None
     roots = () if shim is None else (shim.pid,)
     return lambda: find_processes(marks, roots=roots, main=main, group=group)

@@ -7,16 +7,19 @@ recovers its attempts from there. See `croncord.node.shim.rundir` for the layout
 import asyncio
 import contextlib
 import logging
+import os
 import shutil
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from croncord.clock import Clock, SystemClock, sleep_in_step
+from croncord.clock.identity import Identity
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.node.executors.container_options import ContainerSettings, cli_variables
 from croncord.node.executors.executor import Executor
 from croncord.node.executors.process import ProcessExecutor
 from croncord.node.host.shutdown_watch import ShutdownWatch
@@ -36,9 +39,6 @@ from croncord.node.shim.order import read_order
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
-
-if TYPE_CHECKING:
-    from croncord.node.executors.container_options import ContainerSettings
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +103,7 @@ class ProcessRunner:
         *,
         users: JobUsers,
         groups: CgroupRoot = NO_GROUPS,
-        containers: "ContainerSettings | None" = None,
+        containers: ContainerSettings | None = None,
         node_files: Iterable[Path] = (),
         on_host_shutdown: Callable[[], None] = lambda: None,
     ) -> None:
@@ -117,6 +117,7 @@ class ProcessRunner:
         self._forker = Launcher(runs)
         home = JobHome(runs, node_files)
         self._processes: Executor = ProcessExecutor(home, users, groups, self._forker, self._pace)
+        self._runtime_cli = containers.cli if containers else _former_runtime_cli(users)
         self._containers: Executor | None = None
         if containers is not None:
             # Nodes without a container runtime do not load this code.
@@ -517,7 +518,14 @@ class ProcessRunner:
             self._logs,
             self._groups.memory,
             self._host,
+            runtime_cli=self._runtime_cli,
         )
+
+
+def _former_runtime_cli(users: JobUsers) -> Identity:
+    """Return the CLI for the containers of runs that began while the node had a runtime."""
+    helper = users.helpers_account().identity
+    return Identity(helper.ids, {**cli_variables(os.environ), **helper.variables})
 
 
 def _restore_limits(directory: Path) -> None:

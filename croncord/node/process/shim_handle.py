@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from croncord.node.process import orphaned_attempt
+from croncord.node.process.recorded_process import read_process
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import Process, boot_id, look, send
 from croncord.protocol.ports import LogKey
@@ -74,10 +75,10 @@ async def connect(directory: Path) -> ShimLink | None:
     client = socket.socket(socket.AF_UNIX)
     try:
         # A socket path is limited to 107 bytes. The path through /proc is always short.
-        handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+        handle = os.open(f"{directory}/{rundir.CONTROL}", os.O_PATH | os.O_NOFOLLOW)
         try:
             client.setblocking(False)
-            client.connect(f"/proc/self/fd/{handle}/{rundir.CONTROL}")
+            client.connect(f"/proc/self/fd/{handle}")
         finally:
             os.close(handle)
     except (FileNotFoundError, ConnectionError, BlockingIOError):
@@ -130,7 +131,7 @@ class ShimHandle:
     def process(self) -> Process | None:
         """Return the shim's process, or None if it has exited."""
         if self.meta is None:
-            self.meta = rundir.read_json(str(self._directory), rundir.META)
+            self.meta = read_process(self._directory, rundir.META)
         meta = self.meta or {}
         shim = look(meta["pid"]) if meta.get("boot") == boot_id() else None
         if shim is None or shim.started != meta["started"] or not shim.is_alive:

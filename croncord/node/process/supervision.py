@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
+from croncord.clock.identity import Identity
 from croncord.domain.runs.annotations import MessageReader
 from croncord.domain.runs.lifecycle import LOGS_NOT_STORED, Reason
 from croncord.domain.runs.record import Fault, LogInfo, Messages, RunFiles, milliseconds
@@ -35,6 +36,7 @@ from croncord.node.shim import rundir
 from croncord.node.shim.kill import boot_id
 from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKED, unmasked_output
+from croncord.node.shim.spawn import fallback_note
 from croncord.node.shim.usage import NODE_OUT_OF_MEMORY
 from croncord.protocol.log_frames import (
     END,
@@ -49,6 +51,7 @@ from croncord.protocol.log_frames import (
     gap_marker,
 )
 from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
+from croncord.storage.memory_file import create_memory_file
 from croncord.text.script_outputs import UNNAMED, with_annotation
 
 READ_BYTES: Final = 256 * 1024
@@ -63,7 +66,11 @@ class Spool:
     """
 
     def __init__(self, directory: Path) -> None:
-        self._descriptor = os.open(f"{directory}/{rundir.SPOOL}", os.O_CREAT | os.O_RDWR, 0o600)
+        path = f"{directory}/{rundir.SPOOL}"
+        try:
+            self._descriptor = rundir.open_file(path, os.O_CREAT | os.O_RDWR)
+        except rundir.NotAFile:  # the log is lost, as if the script had deleted it
+            self._descriptor = create_memory_file(rundir.SPOOL)
         self.result: bytes | None = None
         """Payload of the end frame, once it has been read."""
         self.frames: list[Frame] = []
@@ -160,7 +167,10 @@ class Supervision:
         logs: ScriptOutputs,
         memory: NodeMemory,
         host: ShutdownWatch,
+        *,
+        runtime_cli: Identity,
     ) -> None:
+        self._runtime_cli = runtime_cli
         self.key = key
         self._memory = memory
         self._host = host
@@ -328,6 +338,8 @@ class Supervision:
 
     def _with_cause(self, result: dict[str, Any]) -> dict[str, Any]:
         """Add what the shim cannot know about the script's end."""
+        if "home_errno" in result and "directory" in self.order:  # from the compiled shim
+            result |= {"detail": fallback_note(self.order, result["home_errno"])}
         if self.shim.forced_at is not None and result["outcome"] == "exited":
             # The shim kept running while the daemon killed the script.
             result |= {"outcome": "killed", "signalled_ms": milliseconds(self.shim.forced_at)}
@@ -488,7 +500,9 @@ class Supervision:
 
     async def _end_orphan(self) -> bytes:
         shim = self.shim
-        found = await orphaned_attempt.conclude(self.directory, self.key, shim.meta, shim.forced_at)
+        found = await orphaned_attempt.conclude(
+            self.directory, self.key, shim.meta, shim.forced_at, self._runtime_cli
+        )
         try:
             rundir.write_json(str(self.directory), rundir.RESULT, found)
         except OSError as error:  # the disk is full, or the run directory was deleted

@@ -23,12 +23,13 @@ from croncord.node.shim.order import Order
 from croncord.node.shim.resource_limits import constrain
 from croncord.node.shim.spawn import (
     IGNORED,
+    NeedsFork,
     SpawnError,
     Started,
     boottime,
+    can_spawn,
     close_from,
     enter,
-    is_plain,
     set_subreaper,
     spawn,
     wait_for_start_time,
@@ -86,11 +87,11 @@ def launch(order: Order, group: Cgroup | None = None) -> Launched:
         with contextlib.suppress(OSError):  # only a pipe's owner can open it as /dev/stdout
             os.fchown(out_write, order["uid"], -1)
             os.fchown(err_write, order["uid"], -1)
-    start = spawn if is_plain(order) else _fork
+    start = spawn if can_spawn(order) else _fork
     try:
         try:
             started = start(order, group, out_write, err_write)
-        except NotImplementedError:  # Python was built for a system older than 2017
+        except (NeedsFork, NotImplementedError):  # the latter: Python for a system from before 2017
             started = _fork(order, group, out_write, err_write)
     except SpawnError as spawn_error:
         os.close(out_read)

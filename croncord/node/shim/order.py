@@ -55,7 +55,7 @@ class ContainerPaths(TypedDict):
 
 
 class Reclaim(TypedDict):
-    """The helper container that gives a run's files to a daemon that is not root."""
+    """The helper container that gives a run's files to a runtime's user other than root."""
 
     options: list[str]
     arguments: list[str]
@@ -91,7 +91,7 @@ class Order(_CommonFields, total=False):
     files: str | None
     """The artifacts directory."""
     uid: int | None
-    """None keeps the daemon's user and groups."""
+    """None keeps the daemon's user and groups. For a container, it is the runtime's user."""
     user: str
     directory: str
     """For a container, this and `user` are empty if the image decides."""
@@ -109,6 +109,8 @@ class Order(_CommonFields, total=False):
     """Used if the home directory is missing. Only with `run_like`."""
     run_like: str
     """If it is present, the host's variables are added to `environment`."""
+    switch_program: str
+    """The compiled program with which a Python shim can switch users without a fork, if any."""
     umask: int
     nice: int
     ionice: str
@@ -120,12 +122,12 @@ class Order(_CommonFields, total=False):
     """`NodeMemory.oom_kills` before the start. A stored order can lack it."""
 
 
-def read_order(directory: str, name: str = rundir.ORDER) -> Order:
+def read_order(directory: str) -> Order:
     """Return the launch spec in a run directory; it is empty if the file is missing or incomplete.
 
     An attempt that ended without a shim has only `run_id`, `attempt` and `prepared_ms`.
     """
-    return cast("Order", rundir.read_json(directory, name) or {})
+    return cast("Order", rundir.read_json(directory, rundir.ORDER) or {})
 
 
 def node_of(order: Order) -> str:

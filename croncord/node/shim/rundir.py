@@ -25,10 +25,12 @@ Each file, with its writer:
   has the run's `detail`, as JSON.
 - `sigterm` (shim): the sender of a SIGTERM that the shim has received, as JSON.
 - `container` (container driver): its latest report, as JSON.
-- `docker-config` (container driver): the Docker client's settings without its proxies.
-- `oom` (Podman's conmon): exists if a process of the container ran out of memory.
+- `runtime` (container driver): the working directory of the runtime, which belongs to its user.
 - `conclusion` (daemon): the final result of one of the `EndedAttempts`, as JSON.
 - `dropped` (daemon): exists if the log and artifacts of such an attempt were dropped.
+
+A script can replace these files if its shim has the same user. The daemon, which may be root after an
+upgrade, therefore uses `open_file` and `create_file`.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -36,8 +38,10 @@ The shim imports this module, so it uses only the standard library.
 # Paths are strings because importing pathlib would cost memory in every shim.
 # ruff: noqa: PTH104, PTH108, PTH118, PTH123
 
+import errno
 import json
 import os
+import stat
 from typing import Any, Final
 
 
@@ -46,6 +50,10 @@ class StartRefused(Exception):
 
     The runner catches this exception and ends the run as `start_failed`.
     """
+
+
+class NotAFile(OSError):
+    """A link, a FIFO or the like has taken the place of a regular file."""
 
 
 ORDER: Final = "order"
@@ -68,8 +76,7 @@ PACKED: Final = "packed"
 STOPPED: Final = "stopped"
 SIGTERM: Final = "sigterm"
 CONTAINER: Final = "container"
-DOCKER_CONFIG: Final = "docker-config"
-OOM: Final = "oom"
+RUNTIME: Final = "runtime"
 CONCLUSION: Final = "conclusion"
 DROPPED: Final = "dropped"
 
@@ -93,18 +100,48 @@ def take(directory: str, meta: dict[str, Any]) -> bool:
     return True
 
 
+def open_file(path: str, flags: int) -> int:
+    """Open a regular file. Never follows a link or blocks. Raises NotAFile, OSError."""
+    try:
+        descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600)
+    except OSError as error:
+        if error.errno not in (errno.ELOOP, errno.ENXIO, errno.EISDIR):
+            raise
+    else:
+        if stat.S_ISREG(os.fstat(descriptor).st_mode):
+            return descriptor
+        os.close(descriptor)
+    raise NotAFile(errno.EINVAL, "not a regular file", path)
+
+
+def create_file(path: str) -> int:
+    """Open a new file for writing, in place of whatever has its name. Raises OSError."""
+    flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY
+    try:
+        return os.open(path, flags, 0o600)
+    except FileExistsError:
+        os.unlink(path)
+        return os.open(path, flags, 0o600)
+
+
 def read_json(directory: str, name: str) -> dict[str, Any] | None:
     """Return the file's JSON object, or None if the file is missing or incomplete."""
     try:
-        descriptor = os.open(os.path.join(directory, name), os.O_RDONLY)
-    except FileNotFoundError:
+        descriptor = open_file(os.path.join(directory, name), os.O_RDONLY)
+    except (FileNotFoundError, NotAFile):
         return None
     try:
-        found = json.loads(os.read(descriptor, os.fstat(descriptor).st_size).rstrip(b"\0"))
-    except ValueError:
-        return None
+        return read_object(descriptor)
     finally:
         os.close(descriptor)
+
+
+def read_object(descriptor: int) -> dict[str, Any] | None:
+    """Like `read_json`, for an open file."""
+    try:
+        found = json.loads(os.pread(descriptor, os.fstat(descriptor).st_size, 0).rstrip(b"\0"))
+    except ValueError:
+        return None
     return found if isinstance(found, dict) else None
 
 
@@ -133,7 +170,7 @@ def write_json(directory: str, name: str, content: dict[str, Any]) -> None:
 def _write_draft(directory: str, name: str, content: dict[str, Any]) -> str:
     # Avoid file objects: each shim gets its own copy of any interpreter memory that it touches.
     draft = os.path.join(directory, f".{name}.{os.getpid()}")
-    descriptor = os.open(draft, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600)
+    descriptor = create_file(draft)
     try:
         os.write(descriptor, json.dumps(content).encode())
     finally:

@@ -1,7 +1,8 @@
 """Fast path for starting a script that needs no setup between fork and exec.
 
 `posix_spawn` shares the shim's memory with the child until exec. A fork copies the page tables and
-every page that either process writes, which doubles the cost of a shim.
+every page that either process writes, which doubles the cost of a shim. `posix_spawn` cannot switch
+users, so the script of another user starts through the compiled program, which can.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -12,7 +13,7 @@ import os
 import select
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from croncord.node.shim.cgroup import Cgroup
@@ -36,6 +37,8 @@ The systemd unit lowers the daemon's by as much, which leaves scripts at 0, as u
 _OOM_SCORE = "/proc/self/oom_score_adj"
 _OOM_SCORE_MAX = 1000
 _OWN_UMASK = 0o077
+_STATUS_PIPE = 3
+_VARIABLE_PREFIX = "SCRIPT_"
 _PR_SET_CHILD_SUBREAPER = 36
 _prctl = ctypes.CDLL(None, use_errno=True).prctl
 
@@ -49,11 +52,18 @@ class SpawnError(Exception):
         self.number = (error.errno or 0) if isinstance(error, OSError) else 0
 
 
+class NeedsFork(Exception):
+    """The script was not started. A fork tries again, and reports the cause."""
+
+
+def can_spawn(order: Order) -> bool:
+    return is_plain(order) and (order["uid"] is None or bool(order.get("switch_program")))
+
+
 def is_plain(order: Order) -> bool:
-    """Check whether the script can inherit everything that the launch spec requires."""
+    """Check whether the script can inherit everything that the launch spec requires, but its user."""
     return (
-        order["uid"] is None
-        and "run_like" not in order
+        "run_like" not in order
         and order["nice"] == 0
         and order["ionice"] == "none"
         and order["open_files"] is None
@@ -149,7 +159,7 @@ class Started(NamedTuple):
 
 
 def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
-    """Start the script at its start time. Requires `is_plain(order)`. Raises `SpawnError`.
+    """Start the script at its start time. Requires `can_spawn`. Raises SpawnError, NeedsFork.
 
     The script inherits the working directory, umask and cgroup, so this process switches to them
     temporarily. It may already be in the cgroup.
@@ -163,25 +173,14 @@ def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
             group.join()
         wait_for_start_time(order)
         os.umask(order["umask"])
+        if order["uid"] is not None:
+            return _spawn_as_user(order, out, err)
         stage = "directory"
         note = enter(order)
         stage = "script"
         os.close(os.open(order["script"], os.O_RDONLY))
         stage = "interpreter"
-        argv = order["argv"]
-        pid = os.posix_spawn(
-            argv[0],
-            argv,
-            order["environment"],
-            file_actions=(
-                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-                (os.POSIX_SPAWN_DUP2, out, 1),
-                (os.POSIX_SPAWN_DUP2, err, 2),
-            ),
-            setsid=True,
-            setsigmask=(),
-            setsigdef=IGNORED,
-        )
+        pid = _posix_spawn(order["argv"], order["environment"], {1: out, 2: err})
         at = boottime()
     except (OSError, ValueError) as error:  # e.g. a value with a NUL byte
         raise SpawnError(stage, error) from error
@@ -192,6 +191,55 @@ def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
         os.fchdir(own)
         os.close(own)
     return Started(pid, note, at)
+
+
+def _posix_spawn(argv: Sequence[str], variables: Mapping[str, str], files: dict[int, int]) -> int:
+    return os.posix_spawn(
+        argv[0],
+        [*argv],
+        variables,
+        file_actions=(
+            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+            *((os.POSIX_SPAWN_DUP2, file, number) for number, file in files.items()),
+        ),
+        setsid=True,
+        setsigmask=(),
+        setsigdef=IGNORED,
+    )
+
+
+def _spawn_as_user(order: Order, out: int, err: int) -> Started:
+    """Use `switch_user` in `compiled/zygote.c`. Raises NeedsFork, OSError.
+
+    Just before its exec, it reports the error number of the home directory. Any other report means
+    that the script has not started.
+    """
+    places = (order["directory"], order["script"])
+    argv = (order["switch_program"], "--switch-user", user_argument(order), *places, *order["argv"])
+    variables = {_VARIABLE_PREFIX + name: it for name, it in order["environment"].items()}
+    status, childs_end = os.pipe()
+    try:
+        try:
+            pid = _posix_spawn(argv, variables, {1: out, 2: err, _STATUS_PIPE: childs_end})
+        except (OSError, ValueError) as error:
+            raise NeedsFork from error
+        finally:
+            os.close(childs_end)
+        report = b""
+        while part := os.read(status, 16):
+            report += part
+    finally:
+        os.close(status)
+    if not report.isdigit():
+        os.waitpid(pid, 0)
+        raise NeedsFork
+    return Started(pid, fallback_note(order, int(report)) if int(report) else "", boottime())
+
+
+def user_argument(order: Order) -> str:
+    """Return the input of `parse_user` in `compiled/zygote.c`."""
+    ids = (-1, -1) if order["uid"] is None else (order["uid"], order["gid"], *order["groups"])
+    return " ".join(map(str, (int(not order["directory_is_wanted"]), *ids)))
 
 
 def wait_for_start_time(order: Order) -> None:
@@ -212,9 +260,15 @@ def enter(order: Order) -> str:
         if order["directory_is_wanted"]:
             raise
         os.chdir(fallback_directory(order))
-        message = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
-        return message + FALLBACK_NOTE + fallback_directory(order)
+        return fallback_note(order, error.errno or 0)
     return ""
+
+
+def fallback_note(order: Order, error_number: int) -> str:
+    message = (
+        f"cannot change to the home directory {order['directory']} ({os.strerror(error_number)}); "
+    )
+    return message + FALLBACK_NOTE + fallback_directory(order)
 
 
 def fallback_directory(order: Order) -> str:

@@ -31,6 +31,7 @@ from croncord.node.shim.spawn import (
     WAIT_SECONDS_MAX,
     boottime,
     discard_output,
+    fallback_note,
     script_oom_score,
     set_subreaper,
 )
@@ -202,6 +203,8 @@ class Shim:
         self._started_ms = handoff["started_ms"]
         self._cpu_seconds = handoff["cpu_seconds"]
         self._max_rss_bytes = max(handoff["max_rss_bytes"], handoff["peak_bytes"])
+        if handoff["home_errno"]:
+            self._notes.append(fallback_note(self._order, handoff["home_errno"]))
         if handoff["has_ended"]:
             self._status = handoff["status"]
             self._ended = handoff["ended"]

@@ -10,10 +10,10 @@ import os
 import signal
 import socket
 import sys
-from typing import Any
+from typing import Any, cast
 
 from croncord.node.shim import rundir
-from croncord.node.shim.order import read_order
+from croncord.node.shim.order import Order
 from croncord.node.shim.supervisor import (
     Files,
     Shim,
@@ -31,7 +31,7 @@ def main() -> None:
     set_process_name()
     with contextlib.suppress(OSError):  # the script removed its directory
         redirect_descriptors()
-    order = read_order("/proc/self/fd", str(handoff["order"]))
+    order = cast("Order", rundir.read_object(handoff["order"]) or {})
     files = Files(handoff["result"], handoff["spool"], socket.socket(fileno=handoff["server"]))
     shim = Shim(order, files, is_inside=bool(handoff["is_inside"]))
     if handoff["main"]:

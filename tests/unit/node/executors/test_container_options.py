@@ -39,11 +39,14 @@ def arguments(bench_request, tmp_path):
         network="bridge",
         cli=None,
         container=None,
+        helper=None,
         **fields,
     ):
         container = Container(image=image, network=network, **(container or {}))
         request = bench_request("report", container=container, **fields)
-        settings = ContainerSettings(runtime, {Path("/usr"): False}, cli or {}, tmp_path)
+        settings = ContainerSettings(
+            runtime, {Path("/usr"): False}, cli or {}, tmp_path, helper=helper
+        )
         return create_arguments(settings, request, account, [], ["report", "--memory=1"])
 
     return build
@@ -177,6 +180,29 @@ def test_user_of_the_image_cannot_replace_the_user_of_the_job(arguments):
     for account, user in ((TEAM, "team"), (root, "root")):
         with pytest.raises(StartRefused, match=r"container\.user cannot apply"):
             arguments(account=account, user=user, container={"user": "0"})
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the check of a host path switches users")
+@pytest.mark.parametrize("reach", [{"network": "host"}, {"container": {"volumes": ("/usr:/v",)}}])
+def test_job_user_replaces_the_user_of_the_image_only_if_the_host_is_in_reach(arguments, reach):
+    assert user_options(arguments()) == {"--cap-drop=MKNOD"}
+    assert "--user=app" in arguments(container={"user": "app"})
+    assert user_options(arguments(**reach)) == {"--user=1000:1001", "--cap-drop=ALL"}
+    chosen = reach | {"container": reach.get("container", {}) | {"user": "app"}}
+    with pytest.raises(StartRefused, match="a host path or the host network runs as team"):
+        arguments(**chosen)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="the check of a host path switches users")
+@pytest.mark.parametrize("runtime", ["podman", "docker"])
+@pytest.mark.parametrize("network", ["none", "host"])
+@pytest.mark.parametrize("container", [{}, {"user": "app"}, {"volumes": ("/usr:/v",)}])
+def test_jobs_of_the_helper_user_get_the_options_of_an_unprivileged_daemon(
+    arguments, runtime, network, container
+):
+    arguments = partial(arguments, runtime, network=network, container=container)
+    own = arguments(TEAM._replace(is_other=False))
+    assert user_options(arguments(TEAM, helper=TEAM)) == user_options(own)
 
 
 def test_unprivileged_daemon_owns_the_files_in_host_paths(arguments, tmp_path, monkeypatch):

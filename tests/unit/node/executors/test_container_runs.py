@@ -19,6 +19,7 @@ from croncord.clock import SystemClock
 from croncord.domain.model import Container
 from croncord.node.executors import container, container_options
 from croncord.node.executors.container_options import ContainerSettings, container_name
+from croncord.node.process.job_users import JobUsers
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import below, look
 from croncord.node.shim.rundir import StartRefused
@@ -54,6 +55,7 @@ class Node:
         self.wrapper.chmod(0o700)
         environment = runtime.variables | {"PATH": f"{directory}:{os.environ['PATH']}"}
         self.settings = ContainerSettings(PROGRAM, {}, environment, directory)
+        self.users = ANY_USER
         self.runner = None
 
     def before(self, command, script):
@@ -64,7 +66,7 @@ class Node:
             await self.runner.stop()
         runs = self.directory / "runs"
         self.runner = ProcessRunner(
-            runs, self.logs, SystemClock(), users=ANY_USER, containers=self.settings
+            runs, self.logs, SystemClock(), users=self.users, containers=self.settings
         )
         await self.runner.start()
 
@@ -518,7 +520,11 @@ async def test_driver_killed_during_the_start_leaves_no_process(node, processes)
     await eventually(lambda: is_gone(monitor), "the exit of conmon")
 
 
-async def test_reboot_is_lost_even_if_the_runtime_is_no_longer_configured(node, runtime):
+async def test_reboot_is_lost_even_if_the_runtime_is_no_longer_configured(
+    node, runtime, monkeypatch
+):
+    for name, value in runtime.variables.items():
+        monkeypatch.setenv(name, value)
     key = await node.ready()
     await node.runner.stop()
     node.crash(key, "client", "driver", "shim")
@@ -529,6 +535,40 @@ async def test_reboot_is_lost_even_if_the_runtime_is_no_longer_configured(node, 
     await node.restart()
     end = await node.end(key)
     assert (end.outcome, end.detail) == ("lost", "the host rebooted during the run")
+
+
+async def test_recovery_takes_no_program_or_name_from_the_launch_spec(node, runtime, tmp_path):
+    key = await node.ready(kill_grace_seconds=0)
+    await node.runner.stop()
+    node.crash(key, "client", "driver", "shim")
+    order = json.loads(node.path(key, "order").read_text())
+    order["container"]["name"] = "another"
+    order["container"]["runtime"]["environment"]["PATH"] = str(tmp_path / "absent")
+    node.path(key, "order").write_text(json.dumps(order))
+    await node.restart()
+    assert (await node.end(key)).kill_proof == "runtime"
+    assert runtime.containers() == {}
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("changes", "uid"),
+    [
+        ({"user": "nobody"}, 1234),
+        ({"user": "croncord", "container": {"user": "7"}}, 7),
+        ({"user": "root", "is_user_implied": True}, 1234),
+        ({"user": "root", "is_user_implied": True, "container": {"user": "7"}}, 7),
+        ({"user": "root"}, 0),
+        ({"container": {"network": "host"}, "secrets": {"TOKEN": "a-long-secret"}}, 65534),
+    ],
+)
+async def test_user_of_a_container_beside_an_unprivileged_job_user(node, runtime, changes, uid):
+    node.users = JobUsers("nobody", allows_others=True)
+    await node.restart()
+    image = runtime.build("localhost/app:1", "USER 1234")
+    key = await node.launch("", image=image, command=("id", "-u"), **changes)
+    end = await node.end(key)
+    assert (end.exit_code, node.logs.output(key)) == (0, b"%d\n" % uid), end
 
 
 async def test_removal_by_an_admin_is_no_success(node, runtime):

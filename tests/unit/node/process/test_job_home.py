@@ -168,3 +168,18 @@ def test_a_home_above_the_data_directory_stays(tmp_path, caplog, below, warns):
     (tmp_path / below).mkdir(parents=True)
     assert prepare(tmp_path / below, tmp_path) == str(tmp_path)
     assert ("could delete the data directory" in caplog.text) == warns
+
+
+def test_a_forged_record_moves_no_file_of_the_node(data):
+    prepare(data)
+    (data / "job-home.json").write_text(json.dumps({"to_move": ["admin.token", "logs/store"]}))
+    prepare(data)
+    assert not (data / "admin.token").is_symlink()
+    assert not os.path.lexists(data / "job-home/admin.token")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs another user")
+def test_root_creates_nothing_behind_a_users_link(data, tmp_path):
+    shell(data, "mkdir ../roots; ln -s ../roots job-home; touch mine")
+    JobHome(data / "runs").prepare(str(data), 1, 1)
+    assert not list((tmp_path / "roots").iterdir())
