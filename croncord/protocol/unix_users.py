@@ -19,8 +19,8 @@ class UserFault(NamedTuple):
 
 NOT_ROOT: Final = UserFault(
     "the daemon does not run as root",
-    "Start that node as root and allow other users (see /docs/operate/systemd#unix-users in the "
-    "manual), or change the job's user or target.",
+    "Run the node as root with other users (`croncord service --run-as root` on that host; see "
+    "/docs/operate/systemd#unix-users in the manual), or change the job's user or target.",
 )
 NOT_ALLOWED: Final = UserFault(
     "the host does not allow other users",

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from tests import ROOT
 from tests.cluster.test_access_everywhere import ask
 from tests.recording import activity_since_2
 from tests.recording.node_of_release import LEFT_OPEN, PASSWORD, answers
-from tests.support.nodes.fake_clocks import FAKETIME
 from tests.support.nodes.fleet import Fleet
 from tests.support.prerequisites import require
 from tests.support.released_surface import documented
@@ -50,10 +50,17 @@ def recorded(release) -> dict:
     return json.loads(lzma.decompress((release.data / "answers.json.xz").read_bytes()))
 
 
-def then(told) -> dict[str, str]:
-    """Return an environment whose processes see the time of the recording."""
+def then(told, directory: Path) -> dict[str, str]:
+    """Return an environment whose processes see the time of the recording.
+
+    Under libfaketime, a thread's wait with a timeout would never end.
+    """
     away = round(told["stopped_at"] + 60 - time.time())
-    return {**os.environ, "LD_PRELOAD": require(FAKETIME), "FAKETIME": f"{away:+d}"}
+    library = directory / "shifted_clock.so"
+    options = ["-std=gnu11", "-shared", "-fPIC", f"-DSHIFT_SECONDS={away}", "-o", library]
+    source = ROOT / "tests/support/system/shifted_clock.c"
+    subprocess.run([require("cc"), *options, source], check=True)
+    return {**os.environ, "LD_PRELOAD": str(library)}
 
 
 def missing(was, now, path="") -> list[str]:
@@ -104,7 +111,7 @@ class OldFleet(Fleet):
         page.write_text("#!/bin/sh\ncat >/dev/null\n")
         page.chmod(0o755)
         super().__init__(directory, 1, "--notify-command", f"page={page}")
-        self.environment = then(told)
+        self.environment = then(told, directory)
 
     def start_cluster(self) -> None:
         self.nodes[0].start(environment=self.environment)

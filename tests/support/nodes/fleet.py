@@ -136,6 +136,17 @@ class FleetNode:
         except OSError:
             return False
 
+    def why_not_ready(self) -> str:
+        """Return the answer of `/readyz`, and end the node, which then logs its threads' stacks."""
+        try:
+            reason = self.call("GET", "/readyz", timeout_seconds=5).body.decode(errors="replace")
+        except OSError as error:
+            reason = repr(error)
+        if self.is_alive:
+            self.signal(signal.SIGABRT)
+            self.process.wait(HANG_SECONDS)
+        return f"/readyz of {self.name}: {reason}"
+
     def call(self, method: str, path: str, body=None, **options) -> Answer:
         """Make one request with the admin token; HTTP errors are answers too."""
         try:
@@ -294,7 +305,11 @@ class Fleet:
     def wait_ready(self, seconds: float = HANG_SECONDS) -> None:
         """Wait until every living node says it is caught up, knows all and has heard of the living."""
         for node in self.alive():
-            wait_for(lambda node=node: self._is_ready(node), seconds, f"{node.name} ready")
+            try:
+                wait_for(lambda node=node: self._is_ready(node), seconds, f"{node.name} ready")
+            except AssertionError as error:
+                error.add_note(node.why_not_ready())
+                raise
 
     def _is_ready(self, node: FleetNode) -> bool:
         if not node.is_ready():
