@@ -67,12 +67,13 @@ void send_event(const char *event, const char *id, const char *detail, const cha
     send(common.daemon, message, (size_t)length, MSG_NOSIGNAL);
 }
 
-/* `text` has `may_fall_back`, the user and group, which are -1 for no switch, and the other groups. */
+/* `text` has "home" for `may_fall_back` or else "own", the user and group (-1 for no switch), and more groups. */
 static bool parse_user(char *text, struct request *it) {
-    long long may_fall_back, uid, gid;
+    char directory[5];
+    long long uid, gid;
     int end;
-    if (sscanf(text, "%lld %lld %lld%n", &may_fall_back, &uid, &gid, &end) != 3) return false;
-    it->may_fall_back = may_fall_back;
+    if (sscanf(text, " %4[a-z] %lld %lld%n", directory, &uid, &gid, &end) != 3) return false;
+    it->may_fall_back = strcmp(directory, "home") == 0;
     it->switches_user = uid >= 0;
     it->uid = (uid_t)uid;
     it->gid = (gid_t)gid;

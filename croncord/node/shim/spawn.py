@@ -239,7 +239,7 @@ def _spawn_as_user(order: Order, out: int, err: int) -> Started:
 def user_argument(order: Order) -> str:
     """Return the input of `parse_user` in `compiled/zygote.c`."""
     ids = (-1, -1) if order["uid"] is None else (order["uid"], order["gid"], *order["groups"])
-    return " ".join(map(str, (int(not order["directory_is_wanted"]), *ids)))
+    return " ".join(map(str, ("own" if order["directory_is_wanted"] else "home", *ids)))
 
 
 def wait_for_start_time(order: Order) -> None:

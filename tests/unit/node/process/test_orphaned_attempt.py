@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from croncord.clock.identity import OWN_IDENTITY
 from croncord.node.process.orphaned_attempt import conclude
 from croncord.node.shim import rundir
 from croncord.protocol.ports import LogKey
@@ -23,5 +24,7 @@ async def test_a_run_ends_at_the_shutdown_and_not_at_the_boot(
     rundir.write_json(str(tmp_path), rundir.MAIN, {"started_ms": 1_000_000})
     rundir.write_json(str(tmp_path), marker, content)
     os.utime(tmp_path / marker, (2000, 2000))
-    result = await conclude(tmp_path, LogKey(run_id="run", attempt=1), {"boot": "earlier"}, None)
+    result = await conclude(
+        tmp_path, LogKey(run_id="run", attempt=1), {"boot": "earlier"}, None, OWN_IDENTITY
+    )
     assert (result["finished_ms"] == 2_000_000) == is_shutdown

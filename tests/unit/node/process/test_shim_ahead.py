@@ -22,7 +22,7 @@ from croncord.node.process.launcher import Launcher
 async def main(directory, witness):
     it = Launcher()
     await it.start()
-    plan = ("/", "/dev/null", "0 -1 1000 18 3 -1 -1", "/bin/sh", "-c", f": > {witness}", "")
+    plan = ("/", "/dev/null", "0 -1 1000 18 3 own -1 -1", "/bin/sh", "-c", f": > {witness}", "")
     with it.ask_ahead(directory, "", plan):
         print(it.pid, flush=True)
         time.sleep(600)
