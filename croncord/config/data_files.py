@@ -10,6 +10,8 @@ BACKUPS_MARK: Final = ".croncord"
 JOB_HOME: Final = "job-home"
 JOB_HOME_RECORD: Final = "job-home.json"
 UNIX_USERS: Final = "unix-users.json"
+TAKING: Final = "taking"
+"""Exists while root takes the files from a former service user."""
 RUNS: Final = "runs"
 VAULT_STATE: Final = "vault.json"
 AUTONOMOUS_STORE: Final = "autonomous.journal"
@@ -52,6 +54,7 @@ _HOST_FILES: Final = (
     JOB_HOME,
     JOB_HOME_RECORD,
     UNIX_USERS,
+    TAKING,
     RUNS,
     *AUTONOMOUS_FILES,
 )

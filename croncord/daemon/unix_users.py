@@ -16,7 +16,7 @@ import msgspec
 
 from croncord.config.data_files import RUNS, UNIX_USERS
 from croncord.config.settings import Settings
-from croncord.daemon.setup.ownership import check_writable, owner_of
+from croncord.daemon.setup.ownership import check_writable
 from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.errors import ConfigError, StartBlocked
 from croncord.node.host.user_probe import may_switch_users
@@ -66,8 +66,12 @@ def user_defaults(data_dir: Path) -> UserDefaults:
             f"{path} is damaged: {error}",
             hint="Replace its content with {}, and set job_user and allow_other_users if you need them.",
         ) from None
-    ran_as_root = _is_roots(data_dir / RUNS) and owner_of(data_dir).pw_uid == 0
-    return UserDefaults(allow_other_users=ran_as_root)
+    return UserDefaults(allow_other_users=_has_run_as_root(data_dir))
+
+
+def _has_run_as_root(data_dir: Path) -> bool:
+    has_identity = _is_roots(data_dir / "node.json") or _is_roots(data_dir / "address")
+    return has_identity and _is_roots(data_dir / RUNS)
 
 
 def store_user_defaults(data_dir: Path, defaults: UserDefaults) -> None:
@@ -130,7 +134,7 @@ def set_up_unix_users(settings: Settings) -> Settings:
 
 def _record_defaults(data_dir: Path) -> None:
     """Keep a new node from counting as one of an earlier release at its next start."""
-    if not _is_roots(data_dir / UNIX_USERS) and not _is_roots(data_dir / RUNS):
+    if not _is_roots(data_dir / UNIX_USERS) and not _has_run_as_root(data_dir):
         store_user_defaults(data_dir, UserDefaults())
 
 

@@ -5,22 +5,21 @@ Release 0.7.0 can then still use them. See `docs/internals/unix-users.md`.
 
 import logging
 import os
-import pwd
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from croncord.clock import Clock
-from croncord.config.data_files import is_node_file
-from croncord.daemon.setup.ownership import owner_of
+from croncord.daemon.setup.ownership import find_user
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.domain.feature_level import Rule
-from croncord.errors import StartBlocked
+from croncord.errors import ConfigError, StartBlocked
 from croncord.node.host.user_probe import may_switch_users
-from croncord.node.process.job_users import Account, account_of, service_groups
+from croncord.node.process.job_users import Account, account_of, can_change, service_groups
 from croncord.state.port import ReplicatedState
 from croncord.text.os_errors import os_error_text
-from croncord.upgrades.node_files import NodeFiles, give_cgroups
+from croncord.upgrades.node_files import NodeFiles, find_former_user, give_cgroups
 
 log = logging.getLogger(__name__)
 
@@ -45,35 +44,53 @@ _stay: _Stay | None = None
 
 
 def choose_user(data_dir: Path, given: Mapping[str, Any], config_file: Path | None) -> None:
-    """Continue as the user who owns the node's files, or finish taking them. Raises StartBlocked.
+    """Continue as the user who owns the node's files, or finish taking them.
 
     Call it before anything reads the data directory. `given` are the settings as written.
+    Raises ConfigError, StartBlocked.
     """
-    owner = owner_of(data_dir)
-    if not may_switch_users() or owner.pw_uid == 0 or not _has_node_files(data_dir):
+    if not may_switch_users():
         return
-    files = NodeFiles(data_dir, given, config_file, _account(owner))
     try:
-        if files.is_being_taken():
+        user = find_former_user(data_dir)
+        _check_configuration(config_file, user)
+        if user is None:
+            return
+        user = user._replace(groups=tuple({*user.groups, *service_groups()}))
+        files = NodeFiles(data_dir, given, config_file, user)
+        if files.is_closed() or _ran_as_root(files, given):
             files.take()
         else:
             _become(files)
     except OSError as error:
         raise StartBlocked(
-            f"cannot separate the node from {owner.pw_name}: {error.filename}: {os_error_text(error)}"
+            f"cannot separate the node from its jobs: {error.filename}: {os_error_text(error)}"
         ) from None
 
 
-def _has_node_files(data_dir: Path) -> bool:
-    try:
-        return any(is_node_file(it.name) and it.name != "lost+found" for it in data_dir.iterdir())
-    except PermissionError:  # a network file system that distrusts root
-        return True
+def _check_configuration(config_file: Path | None, former: Account | None) -> None:
+    """Raise ConfigError if a job could choose the settings of a root service."""
+    entry = find_user(DEFAULT_JOB_USER)
+    for user in filter(None, (former, entry and account_of(entry))):
+        if config_file and can_change(user, config_file.absolute()):
+            raise ConfigError(
+                f"the node starts as root, but {user.name} can change {config_file}",
+                hint="Give that file and its directories to root, or start the node as that user.",
+            )
 
 
-def _account(owner: pwd.struct_passwd) -> Account:
-    account = account_of(owner)
-    return account._replace(groups=tuple({*account.groups, *service_groups()}))
+def _ran_as_root(files: NodeFiles, given: Mapping[str, Any]) -> bool:
+    """Return whether root has run the node on the user's files. Only the host's owner can confirm it."""
+    if not files.was_used_by_root():
+        return False
+    if str(given.get("allow_other_users")).lower() not in ("true", "1"):
+        name = files.user.name
+        raise ConfigError(
+            f"the node's files belong partly to root and partly to {name}",
+            hint="If its jobs ran as root, run `croncord service --run-as root`, or set "
+            f"allow_other_users. Otherwise give the data directory to {name} with chown -R.",
+        )
+    return True
 
 
 def _become(files: NodeFiles) -> None:
@@ -130,5 +147,5 @@ def leave(environment: Mapping[str, str]) -> Mapping[str, str]:
     os.setresgid(_stay.gid, _stay.gid, _stay.gid)
     os.setgroups(_stay.groups)
     if _stay.is_over:
-        _stay.files.begin()
+        _stay.files.close()
     return _stay.environment

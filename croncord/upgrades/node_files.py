@@ -7,14 +7,11 @@ import contextlib
 import errno
 import logging
 import os
-import re
 import shutil
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, cast
-
-import psutil
 
 from croncord.config.data_files import (
     BACKUPS,
@@ -22,8 +19,10 @@ from croncord.config.data_files import (
     JOB_HOME,
     JOB_HOME_RECORD,
     RUNS,
+    TAKING,
     is_node_file,
 )
+from croncord.daemon.setup.ownership import user_with_id
 from croncord.daemon.unix_users import (
     DATA_DIR_MODE,
     KEY_SETTINGS,
@@ -34,29 +33,48 @@ from croncord.daemon.unix_users import (
     store_user_defaults,
 )
 from croncord.node.process.cgroup_root import SUBGROUP, is_delegated
-from croncord.node.process.job_users import Account, can_change
+from croncord.node.process.job_users import Account, account_of, can_change
+from croncord.node.process.launch_spec import key_of
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup_mounts import hierarchies
 from croncord.node.shim.order import read_order
+from croncord.storage.private_file import write_private
 
 log = logging.getLogger(__name__)
 
-_LAST: Final = ("address", "node.json")
-"""`owner_of` reads these, so an interrupted start continues while they are the user's."""
+_REWRITTEN: Final = ("address", "agent.journal")
+"""Each start replaces these, so they belong to the user that last ran the node."""
 _GIT_CACHE: Final = "sources"
-_SCRIPTS_OWN: Final = (
-    rundir.SCRIPT,
-    rundir.FILES,
-    rundir.UPSTREAM,
-    rundir.UPSTREAM_RUNS,
-    rundir.GIVEN,
-)
-_SHIMS_OWN: Final = (rundir.CONTAINER, rundir.DOCKER_CONFIG, rundir.SIGTERM, rundir.OOM)
-"""A running shim replaces these."""
 _PLAIN: Final = (stat.S_IFREG, stat.S_IFSOCK)
 _ACTIVE_RUN_MODE: Final = stat.S_ISVTX | 0o730
 """The shim can add files, but not replace root's."""
-_RUN_NAME: Final = re.compile(r"\w+\.\d+")
+
+
+def _node_entries(data_dir: Path) -> list[Path]:
+    """Return the entries that only the node may use. Its backups may be elsewhere."""
+    others = (JOB_HOME, BACKUPS, "lost+found")
+    return [it for it in data_dir.iterdir() if is_node_file(it.name) and it.name not in others]
+
+
+def find_former_user(data_dir: Path) -> Account | None:
+    """Return the user other than root who owns files of the node. Raises OSError.
+
+    Any entry counts, because that user's jobs can delete or rename the others.
+    """
+    if not data_dir.is_dir():
+        return None
+    owner = data_dir.stat().st_uid
+    try:
+        uids = {it.lstat().st_uid for it in _node_entries(data_dir)} - {0}
+    except PermissionError:  # a network file system that distrusts root
+        uids = {owner}
+    if not uids and owner != 0 and not has_other_purpose(data_dir):
+        # It is unused, or root's. Look again once its owner cannot add anything.
+        close_data_dir(data_dir, data_dir.stat().st_gid)
+        return find_former_user(data_dir)
+    if not uids:
+        return None
+    return account_of(user_with_id(owner if owner in uids else min(uids), data_dir.stat().st_gid))
 
 
 class NodeFiles:
@@ -87,15 +105,24 @@ class NodeFiles:
             return f"root cannot change {error.filename}: {error.strerror}"
         return ""
 
-    def begin(self) -> None:
+    def close(self) -> None:
         """Close the data directory, which makes the next start take the rest."""
         close_data_dir(self._data_dir, self.user.gid)
 
-    def is_being_taken(self) -> bool:
+    def is_closed(self) -> bool:
         status = self._data_dir.stat()
         return status.st_uid == 0 and stat.S_IMODE(status.st_mode) & 0o776 == DATA_DIR_MODE
 
+    def was_used_by_root(self) -> bool:
+        paths = filter(os.path.lexists, (self._data_dir / name for name in _REWRITTEN))
+        return any(it.lstat().st_uid == 0 for it in paths)
+
     def take(self) -> None:
+        """Can be repeated: the user owns `TAKING` until the end, so the next start comes here."""
+        self.close()
+        mark = self._data_dir / TAKING
+        _delete(mark)
+        write_private(mark, b"", owner=(self.user.uid, self.user.gid))
         give_cgroups(0, 0)
         for path in list(self._data_dir.iterdir()):
             if is_node_file(path.name) and path.is_symlink():
@@ -104,23 +131,21 @@ class NodeFiles:
         for path in self._named:
             self._take_named(path)
         _delete(self._data_dir / _GIT_CACHE)  # its configuration can name programs
-        last = [self._data_dir / name for name in _LAST]
-        for path in sorted({*self._trees()} - {*last, self._data_dir / RUNS}):
+        for path in sorted({*self._trees()} - {mark, self._data_dir / RUNS}):
             self._take_tree(path.resolve())
         self._take_home_record()
-        has_helpers = any(map(self._given.get, ("secret_command", "notify_command")))
+        store_user_defaults(self._data_dir, self._defaults())
+        mark.unlink()
+        log.info("took the node's files from %s, who now only runs its jobs", self.user.name)
+
+    def _defaults(self) -> UserDefaults:
+        has_commands = any(map(self._given.get, ("secret_command", "notify_command")))
         has_runtime = self._given.get("container_runtime", "none") != "none"
         name = self.user.name
-        helper = name if has_helpers or has_runtime else ""
-        store_user_defaults(self._data_dir, UserDefaults(job_user=name, helper_user=helper))
-        for path in filter(os.path.lexists, last):
-            self._take_tree(path)
-        log.info("took the node's files from %s, who now only runs its jobs", name)
+        return UserDefaults(job_user=name, helper_user=name if has_commands or has_runtime else "")
 
     def _trees(self) -> Iterator[Path]:
-        for path in self._data_dir.iterdir():
-            if is_node_file(path.name) and path.name not in (JOB_HOME, BACKUPS, "lost+found"):
-                yield path
+        yield from _node_entries(self._data_dir)
         if os.path.lexists(self._backups / BACKUPS_MARK):
             yield self._backups
 
@@ -155,18 +180,25 @@ class NodeFiles:
             if stat.S_ISDIR(status.st_mode):
                 _close(path, 0o700)
                 pending += path.iterdir()
-            elif stat.S_IFMT(status.st_mode) in _PLAIN and status.st_uid in (0, self.user.uid):
+            elif stat.S_IFMT(status.st_mode) in _PLAIN and self._is_nodes(status):
                 _close(path, 0o600)
             else:
                 log.warning("deleting %s, which is no file of the node", path)
                 path.unlink()
 
+    def _is_nodes(self, status: os.stat_result) -> bool:
+        """Return False for a hard link that may lead to a third user's file."""
+        return status.st_nlink == 1 or status.st_uid in (0, self.user.uid)
+
     def _take_named(self, path: Path) -> None:
         """Take a key file. `exposure` reports one that stays within the user's reach."""
-        try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
-        except FileNotFoundError:
+        if not path.exists() or can_change(self.user, path.parent):
             return
+        if path.is_symlink() and can_change(self.user, path.resolve().parent):
+            return
+        if path.is_symlink() and path.parent == self._data_dir:  # the user may have made it
+            return
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
         try:
             status = os.fstat(descriptor)
             is_users = status.st_uid == self.user.uid
@@ -188,26 +220,25 @@ class NodeFiles:
             _delete(runs)
             return
         _close(runs, RUNS_MODE)
-        for directory in runs.iterdir():
-            if directory.is_symlink() or not directory.is_dir():
-                self._take_tree(directory)
+        for path in runs.iterdir():
+            if key_of(path.name) and path.is_dir() and not path.is_symlink():
+                self._take_run(path)
             else:
-                self._take_run(directory)
+                self._take_tree(path)
 
     def _take_run(self, directory: Path) -> None:
-        """Leave a run to its shim, and keep its files from directing root anywhere else."""
+        """Leave a run to its shim, and keep its launch spec from directing root anywhere else.
+
+        The spec becomes a new file, since the shim opens the old one again. The daemon distrusts
+        the other files: see `rundir.open_file` and `read_process`.
+        """
         _close(directory, 0o711)
-        for path in directory.iterdir():
-            if path.is_symlink() or path.name not in (*_SCRIPTS_OWN, *_SHIMS_OWN):
-                self._take_tree(path)
-        if order := dict(read_order(str(directory))):
-            rundir.write_json(str(directory), rundir.ORDER, self._confined(order, directory))
-        for name in (rundir.META, rundir.MAIN):
-            process = rundir.read_json(str(directory), name) or {}
-            if not self._is_users_process(
-                process.get("pid")
-            ):  # a missing file could be added later
-                rundir.write_json(str(directory), name, process and process | {"started": -1})
+        order = self._confined(dict(read_order(str(directory))), directory)
+        if (directory / rundir.ORDER).is_dir():
+            _delete(directory / rundir.ORDER)
+        rundir.write_json(str(directory), rundir.ORDER, order)
+        if os.path.lexists(directory / rundir.CONTROL):
+            self._take_tree(directory / rundir.CONTROL)
         os.chown(directory, 0, self.user.gid)
         directory.chmod(_ACTIVE_RUN_MODE)
 
@@ -220,15 +251,9 @@ class NodeFiles:
         for place in map(Path, places.values()):
             if place.name != directory.name or not {*own} & {*place.resolve().parents}:
                 order["group"] = None
-        if "container" not in order:
+        if order:
             order["uid"] = self.user.uid
         return order
-
-    def _is_users_process(self, pid: object) -> bool:
-        try:
-            return isinstance(pid, int) and psutil.Process(pid).uids().real == self.user.uid
-        except (psutil.Error, ValueError):
-            return False
 
 
 def _close(path: Path, mode: int) -> None:
@@ -256,7 +281,7 @@ def give_cgroups(uid: int, gid: int) -> None:
     """Delegate the service's cgroups, as systemd does for `User=`. Those of runs keep their owner."""
     for base in _service_cgroups():
         for parent, directories, files in os.walk(base):
-            directories[:] = [it for it in directories if not _RUN_NAME.fullmatch(it)]
+            directories[:] = [it for it in directories if key_of(it) is None]
             if uid and Path(parent) == base:  # the service's own limits are systemd's
                 files[:] = ("cgroup.procs", "cgroup.subtree_control", "cgroup.threads", "tasks")
             for name in (".", *files):

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import stat
 import tempfile
 from pathlib import Path
 
@@ -34,6 +35,18 @@ for pid in $PIDS $PPID; do
   cat "/proc/$pid/environ" >/dev/null 2>&1 && echo "traces $pid"
 done
 id -un
+"""
+COMMIT = """git init -q -b main git
+cd git
+printf 'name = "synced"\\nscript = "true"\\n' >synced.toml
+git add .
+git -c user.name=a -c user.email=a@example.com commit -q -m a
+"""
+PLANT = """cd ..
+for link in raft/link sources/link vault.json "runs/$RUN.1/contents"; do ln -s "$VICTIM" "$link"; done
+mkdir -p runs/ended
+rm node.json address
+echo done
 """
 
 
@@ -77,13 +90,13 @@ class Host:
         self.node.post("/api/v1/cluster/release-level")
         wait_for(lambda: self.node.get("/api/v1/cluster")["level"]["agreed"] == 8)
 
-    def probe(self, token):
+    def probe(self, token, old_runs=()):
         """Return what an operator's job gets of the node, and its user."""
         home = self.data_dir / "job-home"
-        own = [home, *home.glob("*"), *self.data_dir.glob(".*"), *self.data_dir.glob("runs/*")]
+        own = [home, *home.rglob("*"), *self.data_dir.glob(".*"), *self.data_dir.glob("runs/*.1")]
         files = [self.fleet.token_file, self.data_dir, *self.data_dir.rglob("*")]
         files = [it for it in files if not it.is_symlink() and it not in own]
-        files = [it for it in files if it.name not in ("script", "files")]
+        files = [it for it in files if it.parent not in old_runs or it.name in ("order", "control")]
         daemon = psutil.Process(self.node.process.pid)
         pids = [it.pid for it in (daemon, *daemon.children())]
         environment = {"FILES": " ".join(map(str, files)), "PIDS": " ".join(map(str, pids))}
@@ -172,14 +185,23 @@ def test_a_node_takes_its_files_from_its_former_user_once_no_rollback_is_possibl
 
     (victim := tmp_path / "victim").mkdir(mode=0o700)
     (victim / "file").write_text("root's")
-    for link in ("raft/link", "sources", "vault.json", f"runs/{long}.1/contents"):
-        (host.data_dir / link).symlink_to(victim)
-        os.lchown(host.data_dir / link, JOB_UID, JOB_UID)
+    host.save("commit", COMMIT)
+    assert host.output("commit") == ""
+    source = host.node.call("PUT", "/api/v1/sources/git", {"repository": f"file://{home}/git"})
+    assert source.status in (200, 201), source.body
+    host.node.post("/api/v1/sources/git/sync", {})
+    assert (
+        host.save("plant", PLANT, token, environment={"VICTIM": str(victim), "RUN": long}).status
+        == 201
+    )
+    assert host.output("plant") == "done"
     host.release_level()
-    wait_for(lambda: (host.data_dir / "node.json").stat().st_uid == 0)
+    wait_for((host.data_dir / "unix-users.json").exists)
     host.fleet.wait_ready()
 
-    assert host.probe(token) == "croncord"
+    assert host.probe(token, list(host.data_dir.glob("runs/*.1"))) == "croncord"
+    assert stat.S_IMODE((host.data_dir / "runs/ended").stat().st_mode) == 0o700
+    host.node.post("/api/v1/sources/git/sync", {})
     assert host.output("old") == f"croncord {home}\n4"
     host.save("root", WHO, user="root")
     assert "the host does not allow other users" in host.output("root")

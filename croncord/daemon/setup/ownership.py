@@ -46,12 +46,12 @@ def owner_of(data_dir: Path) -> pwd.struct_passwd:
     for status_of in ((data_dir / "node.json").lstat, (data_dir / "address").lstat, data_dir.stat):
         with contextlib.suppress(OSError):
             status = status_of()
-            return _account(status.st_uid, status.st_gid)
+            return user_with_id(status.st_uid, status.st_gid)
     return own_user()
 
 
 def own_user() -> pwd.struct_passwd:
-    return _account(os.geteuid(), os.getegid())
+    return user_with_id(os.geteuid(), os.getegid())
 
 
 def find_user(name: str) -> pwd.struct_passwd | None:
@@ -111,7 +111,7 @@ def _needed(data_dir: Path) -> Iterator[tuple[Path, int]]:
                     yield from ((Path(parent, entry), mode) for entry in (*directories, *files))
 
 
-def _account(uid: int, gid: int) -> pwd.struct_passwd:
+def user_with_id(uid: int, gid: int) -> pwd.struct_passwd:
     """Return the user with that ID. In a container, it may have no entry in /etc/passwd."""
     try:
         return pwd.getpwuid(uid)

@@ -11,6 +11,7 @@ import re
 import shlex
 import shutil
 import ssl
+import subprocess
 import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -161,7 +162,15 @@ class GitTransport:
         os.fchmod(file.fileno(), 0o600)
         file.write(text.encode(errors="surrogateescape"))
         file.flush()
-        return f"{Path('/proc/self').resolve()}/fd/{file.fileno()}"
+        return f"{self._process_with(file.fileno())}/fd/{file.fileno()}"
+
+    def _process_with(self, descriptor: int) -> Path:
+        """Return a process in /proc through which git can open the descriptor."""
+        if os.getresuid()[2] == os.geteuid():
+            return Path("/proc/self").resolve()
+        # A node that can become root again is closed to its children; see `former_user`.
+        holder = subprocess.Popen(["/bin/cat"], stdin=subprocess.PIPE, pass_fds=[descriptor])
+        return Path("/proc", str(self._cleanup.enter_context(holder).pid))
 
 
 def _setting_text(name: str, value: str) -> str:
