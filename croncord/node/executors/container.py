@@ -172,6 +172,7 @@ class ContainerExecutor:
         request = replace(request, user=_named_user(self._users, request, account))
         settings = self._settings
         owner = find_account("")
+        runtime_user = settings.helper or owner
         self._check_access()
         script = prepare_script(request)
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
@@ -193,13 +194,11 @@ class ContainerExecutor:
                 "arguments": shell_test_arguments(settings, request, account),
                 "fallback": arguments(has_shell=False),
             }
-        # The image's own user may do in a named volume whatever the runtime would do for it.
-        guarded = request.container.volumes if has_host_user(settings, request, account) else ()
         order: Order = launch_spec.common_fields(request, now_ms) | {
             "argv": list(own_command) or [""],
             "environment": launch_spec.job_environment(request) | paths,
             "files": f"{directory}/{rundir.FILES}" if files else None,
-            "uid": settings.helper.uid if settings.helper else None,
+            "uid": runtime_user.uid if runtime_user.is_other else None,
             "user": container_user(settings, request, account),
             "directory": request.working_directory and str(Path("/", request.working_directory)),
             "container": {
@@ -213,7 +212,7 @@ class ContainerExecutor:
                 "shell_test": shell_test,
                 "is_limited_user": is_limited(settings, account),
                 "paths": {
-                    "volumes": [parse_volume(it).target for it in guarded],
+                    "volumes": _guarded_volumes(settings, request, account),
                     "own_mounts": [mount.target for mount in mounts],
                     "working_directory": request.working_directory,
                 },
@@ -223,7 +222,7 @@ class ContainerExecutor:
                     it.source for it in map(parse_volume, request.container.volumes) if it.is_named
                 ],
                 "writable": [mount.source for mount in writable],
-                "reclaim": reclaim_options(settings, settings.helper or owner, writable),
+                "reclaim": reclaim_options(settings, runtime_user, writable),
             },
         }
         return launch_spec.Draft(directory, order, request, owner, script.content), mounts
@@ -288,6 +287,15 @@ def _named_user(users: JobUsers, request: LaunchRequest, account: Account) -> st
         return ""
     # Root always replaces the image's user, even on a host whose job user it is.
     return "" if request.user == users.default and account.uid != 0 else request.user
+
+
+def _guarded_volumes(
+    settings: ContainerSettings, request: LaunchRequest, account: Account
+) -> list[str]:
+    """Return the mount points in which the runtime must not act for the image."""
+    if not has_host_user(settings, request, account):
+        return []  # the image may choose root, who can do the same in a named volume
+    return [parse_volume(it).target for it in request.container.volumes]
 
 
 def _share(directory: Path, mounts: Iterable[Volume], helper: Account) -> None:
