@@ -105,7 +105,7 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
     settings = "/etc/croncord/croncord.toml"
     unit = write_unit(
         ["/usr/bin/croncord", "serve", "--config", settings],
-        user="croncord",
+        user="root",
         directory=Path("/var/lib/croncord"),
         environment={},
     )

@@ -49,7 +49,7 @@ if [ $1 -eq 0 ]; then
   /usr/lib/croncord/release-entries pinned /usr/bin/croncord || true
   if [ -d /run/systemd/system ]; then systemctl disable --now croncord.service; fi
   /usr/lib/croncord/removal-notice || true
-  echo "croncord: data remains in /var/lib/croncord; a modified configuration is saved as /etc/croncord/croncord.toml.rpmsave"
+  echo "croncord: data remains in /var/lib/croncord, and the files of jobs in ~croncord; a modified configuration is saved as /etc/croncord/croncord.toml.rpmsave"
 fi
 
 %postun

@@ -66,13 +66,14 @@ def test_package_installs_offline_and_is_upgraded_removed_and_purged(package, tm
         "bash -c '. /usr/share/bash-completion/completions/croncord; complete -p croncord'"
     )
     check = "croncord serve --config /etc/croncord/croncord.toml --check-config"
-    assert "can start" in debian.shell(
-        f"setpriv --reuid croncord --regid croncord --init-groups {check}"
-    )
+    assert "can start" in debian.shell(check)
+    owners = "stat -c '%U:%G %a' /var/lib/croncord ~croncord /etc/croncord/croncord.toml"
+    expected = ["root:root 700", "croncord:croncord 700", "root:root 640"]
+    assert debian.shell(owners).splitlines() == expected
 
     create = "echo 'echo it is $(id -un) in $PWD' | croncord job create it --script -"
     output = debian.with_node(f"{create}; croncord job run it --follow")
-    assert "it is croncord in /var/lib/croncord/job-home" in output
+    assert "it is croncord in /var/lib/croncord-jobs" in output
 
     assert "Setting up croncord" in debian.install(next_release(package, tmp_path))
     assert "it is croncord" in debian.with_node("croncord job run it --follow")

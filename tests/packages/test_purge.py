@@ -59,9 +59,9 @@ def test_purge_empties_a_data_directory_that_is_a_mount_point(purge, tmp_path):
     assert not list((tmp_path / "disk").iterdir())
 
 
-@pytest.mark.parametrize("place", ["logs", "job-home/exports", "job-home/year 2026/[a]*\\n"])
+@pytest.mark.parametrize("place", ["logs", "runs/exports", "runs/year 2026/[a]*\\n"])
 def test_purge_keeps_and_names_a_file_system_below_the_data_directory(purge, tmp_path, place):
-    files = ["share/report", f"{DATA}/cluster.secret", f"{DATA}/job-home/.ssh/key"]
+    files = ["share/report", f"{DATA}/cluster.secret", f"{DATA}/runs/.ssh/key"]
     output = purge(files, [("share", f"{DATA}/{place}")])
     assert f"mounted at /{DATA}/{place}, with its files" in output
     assert files_in(tmp_path) == {"share/report"}
@@ -73,6 +73,39 @@ def test_purge_keeps_and_names_the_target_of_a_linked_data_directory(purge, tmp_
     assert "target /var/lib/elsewhere may contain secrets" in purge(["var/lib/elsewhere/raft/log"])
     assert files_in(tmp_path) == {"var/lib/elsewhere/raft/log"}
     assert not (tmp_path / DATA).is_symlink()
+
+
+def test_purge_keeps_and_names_the_home_directory_of_jobs(purge, tmp_path):
+    output = purge([f"{DATA}-jobs/.pgpass", f"{DATA}/cluster.secret"])
+    assert output.count("kept") == 1
+    assert "kept /var/lib/croncord-jobs, the home directory of jobs" in output
+    assert files_in(tmp_path) == {f"{DATA}-jobs/.pgpass"}
+
+
+def link_from_job_home(data_dir, name):
+    (data_dir / "job-home").mkdir(parents=True, exist_ok=True)
+    (data_dir / "job-home" / name).symlink_to(f"../{name}")
+
+
+def test_purge_keeps_a_home_in_the_data_directory_with_its_owners_linked_files(purge, tmp_path):
+    data_dir = tmp_path / DATA
+    link_from_job_home(data_dir, ".ssh")
+    link_from_job_home(data_dir, "cluster.secret")
+    (data_dir / ".ssh").mkdir()
+    for name in ("job-home", ".ssh"):
+        os.chown(data_dir / name, 999, 999)
+    output = purge([f"{DATA}/{it}" for it in (".ssh/key", "cluster.secret", "raft/log")])
+    assert "kept /var/lib/croncord/job-home, the home directory of jobs" in output
+    assert {it.name for it in data_dir.iterdir()} == {"job-home", ".ssh"}
+    assert (data_dir / "job-home/.ssh/key").exists()
+
+
+def test_purge_deletes_home_directories_without_files(purge, tmp_path):
+    link_from_job_home(tmp_path / DATA, ".ssh")
+    (tmp_path / DATA / ".ssh").mkdir()
+    (tmp_path / f"{DATA}-jobs").mkdir()
+    assert "kept" not in purge([f"{DATA}/cluster.secret"])
+    assert not list(tmp_path.rglob("croncord*"))
 
 
 def test_purge_keeps_and_names_old_copies(purge, tmp_path):
