@@ -38,6 +38,7 @@ class Host:
 
     def has_run(self, cluster_id="c1", role=None):
         self.write(self.data / "cluster.json", json.dumps({"cluster_id": cluster_id, "role": role}))
+        (self.data / "runs").mkdir(exist_ok=True)
         identity = {"name": self.name}
         if role == "worker":
             self.write(self.data / "worker.key", "key")
@@ -73,7 +74,12 @@ class Host:
 
     def found(self):
         node = plugin("modules", "info").describe(self.etc, self.data)
-        service = {"user": "", "conflict": "", "program": [], "is_ready": bool(node["was"])}
+        service = {
+            "unit_user": "root",
+            "conflict": "",
+            "program": [],
+            "is_ready": bool(node["was"]),
+        }
         service |= {"is_active": True, "needs_repair": False} | self.service
         return {**node, **service, "cluster": self.cluster}
 
@@ -92,7 +98,7 @@ class Host:
             "holds_level": False,
             "config_dir": str(self.etc),
             "data_dir": str(self.data),
-            "run_as": "root",
+            "run_as": None,
             "listen": "[::]",
             "address": "n.example",
             "http_port": 8470,

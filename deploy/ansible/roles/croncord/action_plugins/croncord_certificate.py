@@ -123,7 +123,7 @@ def _end(certificate: x509.Certificate) -> datetime:
 
 def files_for(args: dict[str, Any], ca: tuple[str, str]) -> list[dict[str, Any]]:
     """Return the files that `provide` asks for: `node`, `ca` or `ca_key`."""
-    private = {"owner": args["user"], "mode": 0o600}
+    private = {"is_for_node": True, "mode": 0o600}
     if args["provide"] == "ca_key":  # the node imports and deletes them when it starts
         pairs = (
             (f"{args['data_dir']}/tls/ca.pem", ca[0]),
@@ -135,7 +135,8 @@ def files_for(args: dict[str, Any], ca: tuple[str, str]) -> list[dict[str, Any]]
         issued = node_certificate(ca, args)
         for name, content in zip(("cert.pem", "key.pem"), issued or ()):  # noqa: B905
             path = f"{args['config_dir']}/{name}"
-            files.append({"path": path, "content": content, "effect": "reload", **private})
+            access = private if name == "key.pem" else {}
+            files.append({"path": path, "content": content, "effect": "reload", **access})
     return files
 
 

@@ -37,6 +37,7 @@ FILES = {
 }
 """The files that the role writes for a setting, and what a change needs."""
 _ADDRESSES = ("http", "raft", "advertise_http", "advertise_raft")
+_USER_SETTINGS = ("job_user", "allow_other_users", "helper_user", "trust_editors")
 _NEED_RUNTIME = ("container_volume", "container_network")
 _CERTIFICATE = ("tls_auto", "tls_cert", "tls_key", "tls_ca")
 _ROTATION = "See /docs/operate/ansible#rotating-the-cluster-secret in the manual."
@@ -70,7 +71,9 @@ class Plan:
             self._action = "init"
         self._is_kept = self._action == "keep"
         self._is_promoted = self._is_kept and node["was"] == "worker" and not self._is_worker
-        self._user = (node["user"] if self._is_kept else "") or wanted["run_as"]
+        minor = _minor_version(wanted["release"])
+        self._is_single_user = minor is not None and minor < 8
+        """Whether the release runs jobs as the user of the unit."""
         self._credential = self._choose_credential()
         self._problems: list[str] = []
         self._files: list[dict[str, Any]] = []
@@ -99,15 +102,18 @@ class Plan:
         self._secret()
         certificates = self._tls()
         self._settings |= {key: it for key, it in self._extra.items() if key != "tls_auto"}
+        users = self._single_user() if self._is_single_user else self._separate_users()
         self._unused_files()
+        self._give_named_files()
+        run_as = "root" if users["allows_others"] else users["job_user"]
         wanted = self._wanted
         only_for = wanted["only_for"]
         return {
             "problems": self._problems,
             "node": {
-                **{key: wanted[key] for key in ("name", "run_as")},
+                "name": wanted["name"],
                 "action": self._action,
-                "user": self._user,
+                "unit_user": run_as if self._is_single_user else "root",
                 "is_worker": self._is_worker,
                 "is_or_was_worker": self._is_worker or self._is_promoted,
                 "settings": self._settings,
@@ -115,9 +121,11 @@ class Plan:
                 "record": {
                     "is_adopted": self._is_adopted,
                     "settings": managed,
+                    "run_as": run_as,
                     "has_role_certificate": certificates == "node",
                 },
             },
+            "users": {**users, "is_single_user": self._is_single_user},
             "files": self._files,
             "certificates": certificates,
             "terms": {
@@ -221,7 +229,10 @@ class Plan:
             paths[key] = self._path(name)
             if key == "accept_secret_file" and self._credential != "secret":
                 continue  # it is a cluster secret, and this worker's credentials stay as they are
-            self._add_file(paths[key], content, effect)
+            if key == "vault_ca":
+                self._files.append({"path": paths[key], "content": content, "effect": effect})
+            else:
+                self._add_file(paths[key], content, effect)
         return paths
 
     def _managed_before(self, contents: dict[str, Any]) -> list[str]:
@@ -245,6 +256,65 @@ class Plan:
             given |= wanted["member_settings"]
             given |= {f"oidc_{key}": value for key, value in wanted["oidc"].items()}
         return {key: _as_setting(key, it) for key, it in given.items() if it is not None}
+
+    def _final(self, key: str) -> Any:
+        """Return a setting as it is once all changes are applied."""
+        return (self._present | self._settings).get(key)
+
+    def _run_as(self) -> str:
+        """Return `croncord_run_as`, or else what the host had before it lost its data."""
+        node = self._node
+        if self._wanted["run_as"]:
+            return str(self._wanted["run_as"])
+        if node["user"] or not node["is_managed"]:
+            return ""
+        return str(node["recorded_run_as"] or node["unit_user"])
+
+    def _separate_users(self) -> dict[str, Any]:
+        """Apply `croncord_run_as` like the option --run-as. Returns the resulting users."""
+        defaults = dict(self._node["user_defaults"])
+        runtime = self._final("container_runtime") or "none"
+        has_commands = self._final("secret_command") or self._final("notify_command")
+        if self._node["user"] not in ("", "root") and (runtime != "none" or has_commands):
+            defaults["helper_user"] = self._node["user"]
+
+        def effective(key: str) -> Any:
+            return defaults[key] if self._final(key) is None else self._final(key)
+
+        run_as = self._run_as()
+        wanted: dict[str, Any] = {"allow_other_users": run_as == "root"} if run_as else {}
+        if run_as not in ("", "root"):
+            wanted["job_user"] = run_as
+        if runtime == "podman" and self._wanted["run_as"] not in (None, "", "root"):
+            wanted["helper_user"] = run_as
+        for key, value in wanted.items():
+            if key not in self._extra and effective(key) != value:
+                self._settings[key] = None if value == defaults[key] else value
+        helper = effective("helper_user")
+        return {
+            "job_user": effective("job_user"),
+            "allows_others": effective("allow_other_users"),
+            "podman_user": helper if runtime == "podman" and helper != "root" else "",
+        }
+
+    def _single_user(self) -> dict[str, Any]:
+        """Like `_separate_users`, for a release that would reject those settings."""
+        node = self._node
+        present = node["user_defaults"] | self._present
+        user = self._run_as() or ("root" if present["allow_other_users"] else present["job_user"])
+        if node["user"] not in ("", user):
+            self._problems.append(
+                f"{self._wanted['release']} would run the jobs as {node['user']}, who owns the "
+                f"node's files, and not as {user}. To accept that, set croncord_run_as to "
+                f"{node['user']}."
+            )
+        self._settings |= dict.fromkeys(_USER_SETTINGS)
+        is_rootless = self._final("container_runtime") == "podman" and user != "root"
+        return {
+            "job_user": user,
+            "allows_others": user == "root",
+            "podman_user": user if is_rootless else "",
+        }
 
     def _labels(self, managed: list[str]) -> dict[str, str] | None:
         if self._is_adopted and "label" not in managed:
@@ -487,12 +557,18 @@ class Plan:
                 self._files.append({"path": self._path(name)})
         self._files += [{"path": it, "effect": "restart"} for it in self._node["older_files"]]
 
+    def _give_named_files(self) -> None:
+        """Keep the credentials that the node does not read for root, such as `bootstrap-token`."""
+        read = [*(self._present | self._settings).values()]
+        read.append(f"{self._wanted['data_dir']}/cluster.secret")
+        for file in self._files:
+            file["is_for_node"] = file.get("mode") == 0o600 and file["path"] in read
+
     def _path(self, name: str) -> str:
         return f"{self._wanted['config_dir']}/{name}"
 
     def _add_file(self, path: str, content: str, effect: str) -> None:
-        private = {"owner": self._user, "mode": 0o600, "effect": effect}
-        self._files.append({"path": path, "content": content, **private})
+        self._files.append({"path": path, "content": content, "mode": 0o600, "effect": effect})
 
 
 def _as_setting(key: str, value: Any) -> Any:

@@ -103,11 +103,12 @@ croncord_tls_days: 397        # validity of a certificate that the role issues
 croncord_tls_renew_days: 30   # renew such a certificate if it expires within this many days, or its names change;
                               # the node needs no restart
 
+# Unix users. The node runs as root. On a new host, jobs run as croncord, and other users are not allowed.
+croncord_run_as: null         # the user of jobs, which is created if it is missing; root allows jobs of any user instead
+croncord_user_groups: []      # supplementary groups of that user, on a host that allows no other users
+
 # systemd service.
-# The service user: by default the present one, and root on a new host. A missing user is created.
-croncord_run_as: "{{ croncord_found.user | default('root', true) }}"
-croncord_user_groups: []      # supplementary groups of that system user
-# Removed from the daemon and all jobs when the service runs as root, for example [CAP_SYS_MODULE, CAP_SYS_BOOT].
+# Removed from the daemon and all jobs, for example [CAP_SYS_MODULE, CAP_SYS_BOOT].
 croncord_dropped_capabilities: []
 croncord_open_files: null     # limit of open files; CronCord's unit has 65536
 croncord_unit_extra: []       # additional lines for the [Service] section
@@ -121,7 +122,7 @@ croncord_ready_seconds: 120   # how long to wait for a member to catch up, or fo
 croncord_batch: [1, 10%]      # how many workers restart together, as in Ansible's `serial`
 croncord_force: false         # restart or remove nodes even if the cluster would lose its quorum
 croncord_drain_seconds: 300   # remove.yml: how long to wait for a node's active runs to finish
-croncord_remove_data: false   # remove.yml: also delete data, configuration, secrets and the system user
+croncord_remove_data: false   # remove.yml: also delete data, configuration, secrets, and the job user with its home
 
 # backup.yml. A restore leaves automatic backups and the files of jobs in place. If it saves a new admin token, it
 # keeps the earlier files as croncord-admin.token.*.

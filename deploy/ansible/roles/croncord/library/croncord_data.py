@@ -12,6 +12,7 @@ from ansible.module_utils.basic import AnsibleModule
 from ..module_utils.croncord_files import (
     NODE_FILES,
     RUN_FILES,
+    USER_DEFAULTS,
     automatic_backups,
     delete,
     old_data,
@@ -29,6 +30,7 @@ options:
   config_dir: {description: The configuration directory., type: path, required: true}
   data_dir: {description: The data directory., type: path, required: true}
   backup_dir: {description: The setting of that name., type: path}
+  job_home: {description: The home directory that is deleted with the data., type: path}
   state: {description: What happens to the data., type: str, choices: [aside, absent], required: true}
 """
 
@@ -45,6 +47,7 @@ def main() -> None:
             "config_dir": {"type": "path", "required": True},
             "data_dir": {"type": "path", "required": True},
             "backup_dir": {"type": "path"},
+            "job_home": {"type": "path"},
             "state": {"type": "str", "choices": ["aside", "absent"], "required": True},
         }
     )
@@ -54,6 +57,9 @@ def main() -> None:
         left = old_data(data_dir)
     else:
         is_changed, left = delete_node(data_dir, Path(module.params["config_dir"]))
+        # A home that is the data directory may be a mount point.
+        if module.params["job_home"] not in (None, str(data_dir)):
+            is_changed |= _delete_existing([Path(module.params["job_home"])])
     places = {data_dir / "backups", data_dir / (module.params["backup_dir"] or "backups")}
     backups = sorted(str(it) for it in places if automatic_backups(it))
     module.exit_json(changed=is_changed, old_data=list(map(str, left)), backups=backups)
@@ -61,7 +67,8 @@ def main() -> None:
 
 def delete_node(data_dir: Path, config_dir: Path) -> tuple[bool, list[Path]]:
     """Return whether anything was deleted, and the directories that remain."""
-    own = [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, *RUN_FILES, "lock"))]
+    host_files = ("lock", USER_DEFAULTS)
+    own = [*old_data(data_dir), *(data_dir / it for it in (*NODE_FILES, *RUN_FILES, *host_files))]
     backups = data_dir / "backups"
     if not backups.is_symlink():
         files = automatic_backups(backups)

@@ -18,10 +18,12 @@ from ansible.module_utils.basic import AnsibleModule
 from ..module_utils.croncord_api import send
 from ..module_utils.croncord_files import (
     UNIT_FILE,
+    USER_DEFAULTS,
     account_of,
     is_from_older_role,
     is_in_use,
     need_toml,
+    node_user,
     old_data,
     settings_in,
     text_of,
@@ -36,7 +38,7 @@ options:
   config_dir: {description: The configuration directory., type: path, required: true}
   data_dir: {description: The data directory of a new node., type: path, required: true}
   install_dir: {description: The directory of the releases., type: path, required: true}
-  run_as: {description: The wanted service user., type: str, default: root}
+  users: {description: More users to look up for C(accounts)., type: list, elements: str}
   release: {description: The name of the wanted release., type: str}
   is_packaged: {description: Whether that release is a system package., type: bool}
   python: {description: The Python that its virtual environment must use., type: str}
@@ -46,6 +48,7 @@ options:
 _LOOPBACK = ("127.", "localhost:", "[::1]:")
 _CERTIFICATE = r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----"
 _SECRET_CHARACTERS_MIN = 16
+_JOB_USER = "croncord"
 _PACKAGE_HOME = Path("/usr/lib/croncord")
 _WHICH_PYTHON = "import os, sys; print(os.path.realpath(sys._base_executable))"
 _DPKG = "--showformat=${db:Status-Status} ${Package}_${Version}_${Architecture}.deb"
@@ -58,7 +61,7 @@ def main() -> None:
     module = AnsibleModule(
         {
             **dict.fromkeys(("config_dir", "data_dir", "install_dir"), path),
-            "run_as": {"type": "str", "default": "root"},
+            "users": {"type": "list", "elements": "str", "default": []},
             "release": {"type": "str"},
             "is_packaged": {"type": "bool"},
             "python": {"type": "str"},
@@ -125,6 +128,8 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         "is_managed": is_older or bool(record),
         "has_role_certificate": record.get("has_role_certificate", is_older),
         "managed": record.get("settings", []),
+        "recorded_run_as": record.get("run_as", ""),
+        **_users(data_dir),
         "older_files": [
             str(path)
             for path in (UNIT_FILE, config_dir / "environment", config_dir / "join.env")
@@ -140,6 +145,19 @@ def describe(config_dir: Path, data_dir: Path) -> dict[str, Any]:
         "certificate": "".join(re.findall(_CERTIFICATE, file("tls_cert"))[:1]),
         "credentials": {"secret": secret, "token": token},
     }
+
+
+def _users(data_dir: Path) -> dict[str, Any]:
+    """Return the owner of the node's files, and its defaults as in croncord/daemon/unix_users.py."""
+    owner = node_user(data_dir)
+    defaults = {"job_user": _JOB_USER, "allow_other_users": False, "helper_user": ""}
+    if owner and owner.pw_uid != 0:
+        defaults["job_user"] = owner.pw_name
+    elif (data_dir / USER_DEFAULTS).exists():
+        defaults |= _json(data_dir / USER_DEFAULTS)
+    else:
+        defaults["allow_other_users"] = bool(owner) and (data_dir / "runs").exists()
+    return {"user": owner.pw_name if owner else "", "user_defaults": defaults}
 
 
 def digest(secret: str) -> str:
@@ -193,20 +211,16 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
     unit = unit_state(module)
     data_dir = Path(node["data_dir"])
     is_loaded = unit["LoadState"] == "loaded"
-    user = ""
-    if is_loaded and (node["was"] or node["is_managed"]):
-        user = unit["User"] or "root"
-    elif node["was"]:
-        user = next(it for it in (data_dir / "node.json", data_dir) if it.exists()).owner()
-    account = account_of(user)
+    job_user = node["settings"].get("job_user") or node["user_defaults"]["job_user"]
+    unit_user = account_of(unit["User"] or "root") if is_loaded else None
+    unit_user_name = unit_user.pw_name if unit_user else ""
+    names = {*module.params["users"], job_user, unit_user_name, node["recorded_run_as"], "root"}
     is_ready = is_working(module, data_dir, is_worker=node["was"] == "worker")
     program = unit["command"].partition(" serve")[0].split()
     return {
-        "user": account.pw_name if account else user,
-        "is_own_account": account is not None
-        and account.pw_dir == node["data_dir"]
-        and account.pw_shell.endswith("nologin"),
-        "has_account": account_of(module.params["run_as"]) is not None,
+        "unit_user": unit_user_name,
+        "accounts": sorted(filter(account_of, names)),
+        "own_account": _own_account(job_user, data_dir),
         "has_unit": is_loaded,
         "program": program,
         "needs_repair": not (is_ready or (program and _output(module, *program, "--help"))),
@@ -215,6 +229,16 @@ def _service(module: AnsibleModule, node: dict[str, Any], config_file: Path) -> 
         "cluster": _cluster(data_dir) if is_ready and node["was"] == "member" else {},
         "conflict": _conflict(unit, node, config_file),
     }
+
+
+def _own_account(name: str, data_dir: Path) -> dict[str, str]:
+    """Return its name and home if the role, a package or the node has created the account."""
+    account = account_of(name)
+    if account is None or not account.pw_shell.endswith("nologin"):
+        return {}
+    has_own_home = account.pw_dir in (str(data_dir), "/var/lib/croncord-jobs")
+    is_own = has_own_home or account.pw_gecos == "CronCord jobs"
+    return {"name": account.pw_name, "home": account.pw_dir} if is_own else {}
 
 
 def _cluster(data_dir: Path) -> dict[str, Any]:

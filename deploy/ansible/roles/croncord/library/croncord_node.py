@@ -19,9 +19,9 @@ from ..module_utils.croncord_files import (
     UNIT_FILE,
     account_of,
     as_owner_of,
-    automatic_backups,
     is_from_older_role,
     need_toml,
+    node_user,
     settings_in,
     text_of,
     with_settings,
@@ -66,9 +66,8 @@ class File(NamedTuple):
     path: Path
     content: str | None = None
     link: str | None = None
-    owner: str = "root"
-    group_of: str = ""
-    """The user whose group must be able to read it."""
+    uid: int = 0
+    gid: int = 0
     mode: int = 0o644
     effect: str = "none"
     """What the node needs to notice a change: `restart`, `reload` or `none`."""
@@ -89,10 +88,9 @@ class File(NamedTuple):
         if not self.path.exists() or text_of(self.path).strip() != str(self.content).strip():
             return True
         status = self.path.stat()
-        owner = account_of(self.owner)
-        group = account_of(self.group_of) if self.group_of else None
-        has_group = group is None or status.st_gid == group.pw_gid
-        has_owner = owner is not None and status.st_uid == owner.pw_uid
+        # Root's files stay root's: the node may be taking them from its former user right now.
+        has_owner = status.st_uid in (0, self.uid)
+        has_group = self.mode != 0o640 or status.st_gid in (0, self.gid)
         return not (has_owner and has_group and status.st_mode & 0o777 == self.mode)
 
     def apply(self) -> None:
@@ -113,11 +111,9 @@ class File(NamedTuple):
         new.replace(self.path)
 
     def _write(self, new: Path) -> None:
-        owner = pwd.getpwnam(self.owner)
         descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with os.fdopen(descriptor, "w", encoding="utf-8") as file:
-            group = pwd.getpwnam(self.group_of).pw_gid if self.group_of else -1
-            os.fchown(descriptor, owner.pw_uid, group)
+            os.fchown(descriptor, self.uid, self.gid)
             os.fchmod(descriptor, self.mode)
             file.write(str(self.content).strip() + "\n")
             file.flush()
@@ -144,7 +140,9 @@ class Node:
         self._current = Path(module.params["install_dir"], "current")
         self._program = str(self._current / "bin/croncord")
         self._is_new = self._plan["action"] != "keep"
-        self._changes_user = self._plan["run_as"] != self._plan["user"]
+        # In check mode, a new user does not exist yet.
+        unit_user = account_of(self._plan["unit_user"]) or pwd.getpwuid(0)
+        self._user = node_user(self._data_dir) or unit_user
         self._files = self._wanted_files()
         self._pending = [file for file in self._files if file.differs()]
 
@@ -155,10 +153,7 @@ class Node:
             text = text.partition("\n")[2]
         present = settings_in(text)
         changed = {key for key, value in plan["settings"].items() if present.get(key) != value}
-        given = [
-            File(**{**file, "path": Path(file["path"])})
-            for file in json.loads(self._module.params["files"])
-        ]
+        given = [self._file(**it) for it in json.loads(self._module.params["files"])]
         return [
             *given,
             File(
@@ -168,13 +163,16 @@ class Node:
             File(
                 self._config_file.resolve(),
                 with_settings(text, plan["settings"]),
-                group_of="" if plan["user"] == "root" else plan["user"],
+                gid=self._user.pw_gid,
                 mode=0o640,
                 effect="restart" if changed - FIRST_START_SETTINGS else "none",
             ),
             File(self._current, link=self._module.params["home"], effect="restart"),
             File(Path("/usr/local/bin/croncord"), link=self._program),
         ]
+
+    def _file(self, path: str, *, is_for_node: bool = False, **state: Any) -> File:
+        return File(Path(path), uid=self._user.pw_uid if is_for_node else 0, **state)
 
     def run(self) -> dict[str, Any]:
         params = self._module.params
@@ -192,7 +190,8 @@ class Node:
             return result
         if not restarts:
             self._apply()
-            return {**result, "user_meaning": self._reload()}
+            self._reload()
+            return result
         is_ready_member = self._is_ready_member()
         # Members that are not ready start together, because none is ready without a quorum.
         restarts_in_turn = is_ready_member or self._plan["is_or_was_worker"]
@@ -201,12 +200,13 @@ class Node:
         if is_ready_member:
             self._prepare_cluster()
         self._apply()
-        return {**result, "user_meaning": self._restart()}
+        self._restart()
+        return result
 
     def _needs_restart(self, unit: dict[str, str]) -> bool:
         if self._is_new:  # `cluster init` or `join` starts it
             return False
-        if self._module.params["install"] or self._changes_user:
+        if self._module.params["install"]:
             return True
         return any(file.effect == "restart" for file in self._pending) or self._is_stale(unit)
 
@@ -226,9 +226,9 @@ class Node:
         return max(times, default=0) > time.time() - uptime
 
     def _lacks_groups(self, unit: dict[str, str]) -> bool:
-        """Whether the node started before its user got one of the groups."""
+        """Whether the node's jobs inherit its groups, and it started before it got one of them."""
         names = self._module.params["groups"]
-        if not names or self._plan["user"] == "root":
+        if not names or self._user.pw_uid == 0:
             return False
         status = text_of(Path("/proc", unit["MainPID"], "status"))
         present = status.partition("\nGroups:")[2].partition("\n")[0].split()
@@ -241,24 +241,12 @@ class Node:
         # The node itself creates one in its data directory, where jobs can place links.
         if self._data_dir in (directory, *directory.parents):
             return False
-        test = ["runuser", "-u", self._plan["user"], "--", "test", "-w", f"{directory}/."]
-        return bool(self._module.run_command(test, cwd="/")[0])
+        return not directory.exists()
 
-    def _provide_backup_dir(self) -> None:
-        """Give it to the service user, unless it has other files. Raises OSError, RuntimeError."""
-        directory = Path(self._plan["backup_dir"])
-        user = pwd.getpwnam(self._plan["user"])
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        backups = automatic_backups(directory)
-        is_shared = {*directory.iterdir()} - {*backups, directory / "lost+found"}
-        if not is_shared:
-            for path in (*backups, directory):
-                os.chown(path, user.pw_uid, user.pw_gid, follow_symlinks=False)
-        if self._lacks_backup_dir():
-            raise RuntimeError(
-                f"The user {user.pw_name} cannot write to {directory}. Set backup_dir to a new "
-                "directory that this user can reach, or give the user access."
-            )
+    def _create_directory(self, directory: Path) -> None:
+        if not directory.exists():
+            directory.mkdir(mode=0o700, parents=True)
+            os.chown(directory, self._user.pw_uid, self._user.pw_gid)
 
     def _prepare_cluster(self) -> None:
         """Check that the cluster keeps its quorum without this node, and give up leadership."""
@@ -285,7 +273,7 @@ class Node:
         done = []
         try:
             if self._lacks_backup_dir():
-                self._provide_backup_dir()
+                self._create_directory(Path(self._plan["backup_dir"]))
             for file in self._pending:
                 if not self._is_still_in_use(file):
                     with self._access_to(file):
@@ -319,10 +307,7 @@ class Node:
             self._config_file.parent.mkdir(parents=True, exist_ok=True)
             self._config_file.parent.chmod(0o755)
         if self._is_new:
-            user = pwd.getpwnam(self._plan["user"])
-            self._data_dir.mkdir(parents=True, exist_ok=True)
-            self._data_dir.chmod(0o700)
-            os.chown(self._data_dir, user.pw_uid, user.pw_gid)
+            self._create_directory(self._data_dir)
 
     def _activate(self) -> None:
         """Install the package, check the settings and load the unit. Raises RuntimeError."""
@@ -332,7 +317,7 @@ class Node:
             self._run("systemctl", "daemon-reload")
             return
         serve = [self._program, "serve", "--config", str(self._config_file)]
-        self._run("runuser", "-u", self._plan["user"], "--", *serve, "--check-config")
+        self._run("runuser", "-u", self._plan["unit_user"], "--", *serve, "--check-config")
         if not UNIT_FILE.exists() and not Path("/usr/lib/systemd/system", UNIT).exists():
             UNIT_FILE.write_text(self._run("env", "-i", *serve, "--print-unit"))
         self._run("systemctl", "daemon-reload")
@@ -344,14 +329,9 @@ class Node:
         self._run(self._program, "service", "--update-unit")
         self._run("systemctl", "reenable", UNIT)
 
-    def _restart(self) -> str:
-        """Restart the node unless the package has. Returns what a new service user means."""
-        meaning = ""
-        if self._changes_user:
-            options = ["--run-as", self._plan["run_as"], "--config", str(self._config_file)]
-            answer = self._run(self._program, "service", *options, "--json")
-            meaning = json.loads(answer)["user_meaning"]
-        elif self._is_stale(unit_state(self._module)):
+    def _restart(self) -> None:
+        """Restart the node unless the package has."""
+        if self._is_stale(unit_state(self._module)):
             # systemd retries a failed start, and the wait reports a lasting failure.
             self._module.run_command(["systemctl", "restart", UNIT])
         if self._module.params["is_turn"]:
@@ -359,13 +339,11 @@ class Node:
             if failure:
                 self._module.fail_json(failure, changed=True)
         self._delete_unused()
-        return meaning
 
-    def _reload(self) -> str:
+    def _reload(self) -> None:
         if not self._is_new and any(file.effect == "reload" for file in self._pending):
             self._run("systemctl", "reload", UNIT)
         self._delete_unused()
-        return ""
 
     def _delete_unused(self) -> None:
         for file in filter(self._is_still_in_use, self._pending):

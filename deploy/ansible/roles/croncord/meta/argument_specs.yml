@@ -61,6 +61,6 @@ argument_specs:
       croncord_tls_hosts: {type: list, elements: str, description: "Additional names for this host's certificate"}
       croncord_tls_days: {type: int, description: "Validity of a host certificate in days"}
       croncord_tls_renew_days: {type: int, description: "Renew a certificate that expires within this many days"}
-      croncord_run_as: {type: str, description: "User that the daemon runs as"}
+      croncord_run_as: {type: str, description: "User of jobs, or root to allow jobs of any user"}
       croncord_data_dir: {type: path, description: "Data directory"}
       croncord_dropped_capabilities: {type: list, elements: str, description: "Capabilities removed from the daemon and all jobs"}

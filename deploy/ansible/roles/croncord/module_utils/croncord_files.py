@@ -34,6 +34,7 @@ RUN_FILES = (
     *("autonomous.journal", "autonomous.new", "autonomous.damaged", "autonomous.refused"),
 )
 """What the host has started and not yet reported. A node that is restored or joins again needs them."""
+USER_DEFAULTS = "unix-users.json"
 
 
 def need_toml(module: AnsibleModule) -> None:
@@ -117,6 +118,14 @@ def account_of(name: str) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(int(name)) if name.isdecimal() else pwd.getpwnam(name)
     except KeyError:
+        return None
+
+
+def node_user(data_dir: Path) -> pwd.struct_passwd | None:
+    """Return the owner of the node's files: root, or the service user of a release before 0.8."""
+    try:
+        return account_of(str((data_dir / "node.json").lstat().st_uid))
+    except (FileNotFoundError, NotADirectoryError):
         return None
 
 

@@ -35,9 +35,9 @@
       terms: "{{ croncord_plan.terms }}"
       contact: "{{ croncord_cluster.contact }}"
 
-- name: Show what the service user means for jobs
+- name: Show as whom jobs run
   ansible.builtin.debug:
-    msg: "{{ croncord_answer.user_meaning | default('Jobs run as ' ~ croncord_answer.user ~ '.') }}"
-  vars:
-    croncord_answer: "{{ croncord_created.stdout | default(croncord_joined.stdout) | from_json }}"
+    msg: >-
+      Jobs run as {{ croncord_unix.job_user }}.
+      {{ 'Admins can choose any other user.' if croncord_unix.allows_others else 'To allow other users, set croncord_run_as to root.' }}
   when: croncord_plan.node.action != 'keep'

@@ -12,7 +12,6 @@
     hosts: "{{ [croncord_address, inventory_hostname] + (croncord_tls_hosts or []) }}"
     days: "{{ croncord_tls_days }}"
     renew_days: "{{ croncord_tls_renew_days }}"
-    user: "{{ croncord_plan.node.user }}"
     config_dir: "{{ croncord_config_dir }}"
     data_dir: "{{ croncord_data_dir }}"
   register: croncord_certificates

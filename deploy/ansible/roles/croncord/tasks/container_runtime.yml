@@ -2,7 +2,7 @@
 - name: Look for the programs of the container runtime
   ansible.builtin.shell:
     cmd: >-
-      for program in {{ croncord_runtime | quote }} {{ 'newuidmap newgidmap' if croncord_wants_rootless else '' }};
+      for program in {{ croncord_runtime | quote }} {{ 'newuidmap newgidmap' if croncord_is_rootless else '' }};
       do command -v "$program" >/dev/null || echo "$program"; done
   register: croncord_missing_programs
   changed_when: false
@@ -32,7 +32,7 @@
 # Podman only recommends the other packages. catatonit is the init process of every job's container.
 - name: Install Podman
   ansible.builtin.package:
-    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_wants_rootless else []) }}"
+    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_is_rootless else []) }}"
     state: present
   register: croncord_podman_installed
   # On a minimal Debian host, Ansible first installs python3-apt, which it cannot do in check mode.

@@ -16,8 +16,7 @@
       vars:
         croncord_steps:
           account: >-
-            {{ croncord_run_as != 'root'
-               and (not croncord_found.has_account or croncord_user_groups | length > 0 or croncord_wants_rootless) }}
+            {{ croncord_unix.job_user not in croncord_found.accounts or croncord_job_groups | length > 0 or croncord_is_rootless }}
           certificates: "{{ croncord_plan.certificates | length > 0 }}"
           package: "{{ croncord_is_packaged and (not croncord_package_is_file or croncord_package_is_due) }}"
           install: "{{ not (croncord_is_packaged or ansible_check_mode or croncord_found.is_installed) }}"

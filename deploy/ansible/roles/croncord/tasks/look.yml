@@ -15,7 +15,7 @@
     config_dir: "{{ croncord_config_dir }}"
     data_dir: "{{ croncord_data_dir }}"
     install_dir: "{{ croncord_install_dir }}"
-    run_as: "{{ croncord_run_as }}"
+    users: "{{ [croncord_run_as, croncord_settings.job_user | default('')] | select | list }}"
     release: "{{ croncord_wanted_release }}"
     is_packaged: "{{ croncord_is_packaged }}"
     python: "{{ croncord_python if croncord_python and not croncord_release else omit }}"

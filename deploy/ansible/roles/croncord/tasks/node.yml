@@ -5,7 +5,7 @@
     files: "{{ (croncord_plan.files + croncord_issued_files + croncord_service_files + croncord_private_files) | to_json }}"
     home: "{{ croncord_home }}"
     install: "{{ croncord_package_command + [croncord_package_source] if croncord_package_is_due else [] }}"
-    groups: "{{ croncord_user_groups }}"
+    groups: "{{ croncord_job_groups }}"
     is_turn: "{{ croncord_turn is defined }}"
     force: "{{ croncord_force }}"
     config_dir: "{{ croncord_config_dir }}"
@@ -30,4 +30,4 @@
       {{ [{'path': croncord_config_dir ~ '/ansible.env', 'content': croncord_service_environment or none,
            'mode': 0o600, 'effect': 'restart'}]
          + ([{'path': croncord_join_file, 'content': croncord_join.token | default('not created yet'),
-              'owner': croncord_plan.node.user, 'mode': 0o600}] if croncord_join_file else []) }}
+              'is_for_node': true, 'mode': 0o600}] if croncord_join_file else []) }}

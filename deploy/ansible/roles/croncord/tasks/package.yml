@@ -18,6 +18,14 @@
   check_mode: false
   when: not croncord_package_is_file
 
+# The unit would run that release, and so all its jobs, as root.
+- name: Check that the repositories do not offer a release before 0.8.0
+  ansible.builtin.fail:
+    msg: The repositories offer a release before 0.8.0. To install it, add its version to croncord_package. No host was changed.
+  when:
+    - not (croncord_package_is_file or croncord_unix.is_single_user)
+    - croncord_package_offer.stdout is search('(?m)^(' ~ croncord_package_tool.version ~ ')0[.][0-7][.]')
+
 - name: Transfer the package to the host
   when: croncord_package_is_file and croncord_package_is_due and not ansible_check_mode
   block:

@@ -25,10 +25,10 @@
 - name: Stop the systemd instance that rootless Podman used
   ansible.builtin.shell:
     cmd: >-
-      loginctl disable-linger {{ croncord_run_as | quote }} &&
-      systemctl stop "user@$(id -u {{ croncord_run_as | quote }}).service"
-    removes: /var/lib/systemd/linger/{{ croncord_run_as }}
-  when: croncord_remove_data | bool and croncord_found.is_own_account
+      loginctl disable-linger {{ croncord_found.own_account.name | quote }} &&
+      systemctl stop "user@$(id -u {{ croncord_found.own_account.name | quote }}).service"
+    removes: /var/lib/systemd/linger/{{ croncord_found.own_account.name }}
+  when: croncord_remove_data | bool and croncord_found.own_account | length > 0
 
 # A node that has left the cluster cannot rejoin with its old data.
 - name: Delete the data and the configuration, or move the data aside
@@ -36,6 +36,7 @@
     data_dir: "{{ croncord_data_dir }}"
     config_dir: "{{ croncord_config_dir }}"
     backup_dir: "{{ croncord_found.settings.backup_dir | default(omit) }}"
+    job_home: "{{ croncord_found.own_account.home | default(omit) }}"
     state: "{{ 'absent' if croncord_remove_data | bool else 'aside' }}"
   register: croncord_data_left
   when: croncord_remove_data | bool or croncord_drained is defined
@@ -75,11 +76,11 @@
   when: croncord_found.has_unit
 
 # Only an account like the one that the role and the package create: any other may be someone's.
-- name: Remove the system user
+- name: Remove the job user
   ansible.builtin.user:
-    name: "{{ croncord_found.user }}"
+    name: "{{ croncord_found.own_account.name }}"
     state: absent
-  when: croncord_remove_data | bool and croncord_found.is_own_account
+  when: croncord_remove_data | bool and croncord_found.own_account | length > 0
 
 - name: Show the data that remains
   ansible.builtin.debug:

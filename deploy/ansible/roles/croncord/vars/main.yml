@@ -36,6 +36,7 @@ croncord_package_tools:
     refresh: [apt-get, update, --quiet]
     look: [apt-get, install, --simulate, --allow-downgrades]
     would: '(?m)^Inst croncord '
+    version: 'Inst croncord [^(]*[(]|croncord is already the newest version [(]'  # what precedes the offered version
     install:  # the role manages the configuration file, so dpkg must not prompt about it
       [apt-get, install, --yes, --quiet, --allow-downgrades, --option=Dpkg::Options::=--force-confold]
     reinstall: [apt-get, reinstall, --yes, --quiet, --option=Dpkg::Options::=--force-confold]
@@ -45,6 +46,7 @@ croncord_package_tools:
     refresh: [dnf, makecache]
     look: [dnf, install, --assumeno]
     would: '(?m)^ croncord '
+    version: ' croncord +[^ ]+ +|Package "?croncord-'
     install: [dnf, install, --assumeyes]
     reinstall: [dnf, reinstall, --assumeyes]
     remove: [dnf, remove, --assumeyes, croncord]
@@ -52,8 +54,9 @@ croncord_package_tools:
 
 croncord_runtime: "{{ croncord_plan.node.settings.container_runtime | default('none', true) }}"
 croncord_installs_podman: "{{ croncord_runtime == 'podman' and croncord_install_podman | bool }}"
-croncord_wants_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
-croncord_is_rootless: "{{ croncord_wants_rootless and croncord_plan.node.user == croncord_run_as }}"
+croncord_unix: "{{ croncord_plan.users }}"
+croncord_is_rootless: "{{ croncord_unix.podman_user | length > 0 }}"
+croncord_job_groups: "{{ [] if croncord_unix.allows_others else croncord_user_groups }}"
 croncord_network_values:
   HTTPS_PROXY: "{{ croncord_https_proxy }}"
   HTTP_PROXY: "{{ croncord_http_proxy }}"
