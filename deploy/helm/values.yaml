@@ -14,7 +14,7 @@ shutdownWaitSeconds: 300
 settings:
   discovery: "off"  # a pod has no cron jobs to adopt
 
-# For members and workers. Jobs run in the same container, so add what they need.
+# For members and workers. Jobs run in a worker's container, so add what they need.
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 
@@ -64,7 +64,8 @@ hook:
   podAnnotations: {}
   podLabels: {}
 
-# Pools of ephemeral workers. Each worker has the label pool=NAME. Example:
+# Pools of ephemeral workers, which run the jobs. Each worker has the label pool=NAME. If you name no pool, a new
+# release gets `default: {replicas: 2}`. To run jobs on the members instead, set members.settings.run_jobs. Example:
 #   reports:
 #     replicas: 2  # omit it if an autoscaler sets it
 #     image: registry.example.com/reports:1.4  # built FROM the CronCord image; default: `image`

@@ -1,6 +1,7 @@
 """The rendered Helm chart. tests/kubernetes installs it."""
 
 import json
+import re
 import shutil
 import subprocess
 import tomllib
@@ -169,8 +170,68 @@ def test_openshift_can_choose_the_ids():
     assert not ids & set(pod_of(objects, "StatefulSet/croncord")["securityContext"])
 
 
+VOLUMES = {"PersistentVolumeClaim/": {"items": []}}
+INSTALLED = VOLUMES | {
+    "PersistentVolumeClaim/data-croncord-0": {"kind": "PersistentVolumeClaim"},
+    "Secret/croncord-cluster-secret": {"data": {"secret": "c2VjcmV0"}},
+    "Secret/croncord-ca": {"data": {"tls.crt": "Y2E="}},
+}
+PEERS = {"clusterSecret": "croncord-cluster-secret", "acceptSecret": "", "tlsMode": "require"}
+OF_0_7 = INSTALLED | {"ConfigMap/croncord-peers": {"data": PEERS}}
+OWN_SECRETS = "clusterSecret.existingSecret=a,tls.existingSecret=b"
+
+
+def rendered_in(cluster, values, directory):
+    """Render the chart as if `lookup` found the objects of `cluster`."""
+    chart = shutil.copytree(CHART, directory)
+    found = rf'(get (fromJson `{json.dumps(cluster)}`) (printf "%s/%s" \1 \2) | default dict)'
+    for path in (chart / "templates").iterdir():
+        call = r'lookup "[^"]+" ("\w+") \S+ (""|[$\w.]+|\([^()]*\))'
+        path.write_text(re.sub(call, found, path.read_text()))
+    done = template("--set", f"image=croncord,{values}", chart=chart)
+    assert done.returncode == 0, done.stderr
+    objects = filter(None, yaml.safe_load_all(done.stdout))
+    return {f"{it['kind']}/{it['metadata']['name']}": it for it in objects}
+
+
+def runners(objects):
+    """Return what runs jobs: `members`, and the names of the pools."""
+    settings = tomllib.loads(objects["ConfigMap/croncord"]["data"]["croncord.toml"])
+    prefix = "Deployment/croncord-worker-"
+    pools = {it.removeprefix(prefix) for it in objects if it.startswith(prefix)}
+    assert ("worker_token_file" in settings) == bool(pools)
+    return pools | ({"members"} if settings.get("run_jobs", True) else set())
+
+
+@pytest.mark.parametrize(
+    ("cluster", "values", "expected"),
+    [
+        (VOLUMES, "", {"default"}),
+        (VOLUMES, "workers.batch.replicas=1", {"batch"}),
+        (VOLUMES, "members.settings.run_jobs=true", {"members"}),
+        (VOLUMES, "settings.run_jobs=true", {"members"}),
+        (OF_0_7, "", {"members"}),
+        (OF_0_7, "workers.batch.replicas=1", {"members", "batch"}),
+        (OF_0_7, "members.settings.run_jobs=false", set()),
+        (INSTALLED, "", {"members"}),
+        (INSTALLED | {"Secret/croncord-worker-token": {"data": {"token": ""}}}, "", {"default"}),
+        ({}, OWN_SECRETS, {"members"}),
+        ({}, f"{OWN_SECRETS},workerToken.existingSecret=c", {"default"}),
+    ],
+)
+def test_workers_run_the_jobs_of_a_new_release_and_no_upgrade_moves_jobs(
+    cluster, values, expected, tmp_path
+):
+    objects = rendered_in(cluster, values, tmp_path / "first")
+    assert runners(objects) == expected
+    if cluster:
+        peers = objects["ConfigMap/croncord-peers"]["data"] | {"peers": ""}
+        later = INSTALLED | {"ConfigMap/croncord-peers": {"data": peers}}
+        assert runners(rendered_in(later, values, tmp_path / "second")) == expected
+
+
 def test_no_secret_is_generated_without_access_to_the_cluster():
-    error = template("--set", "image=croncord,workers.batch.replicas=1").stderr
+    error = template("--set", "image=croncord").stderr
     assert "clusterSecret.existingSecret, tls.existingSecret, workerToken.existingSecret" in error
 
 

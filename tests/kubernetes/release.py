@@ -42,6 +42,8 @@ class Release:
             "resources": {"requests": {"cpu": "220m"}},  # eight pods fit on two cores
             **values,
         }
+        # The tests' jobs use the members' volumes, and an admin creates them.
+        self.values["settings"] = {"run_jobs": True, **self.values.get("settings", {})}
         self.token = ""
         self.tls: ssl.SSLContext | None = None
 

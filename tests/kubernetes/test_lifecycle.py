@@ -111,7 +111,7 @@ def test_a_rolling_upgrade_loses_no_run_and_keeps_the_secrets(release, workload)
     before = set(release.uids().values())
     for node in ("croncord-2", old_worker):
         workload.start_minute(node)
-    release.values["settings"] = {"max_runs": 50}
+    release.values["settings"] |= {"max_runs": 50}
     release.apply("upgrade")
     release.wait_members(3)
     assert worker_of(release) != old_worker

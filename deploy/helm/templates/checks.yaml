@@ -7,7 +7,7 @@
 {{- $claims := lookup "v1" "PersistentVolumeClaim" $namespace "" }}
 {{- if not $claims }}
   {{- $missing := list }}
-  {{- range $key, $isUsed := dict "clusterSecret" true "tls" .Values.tls.enabled "workerToken" .Values.workers }}
+  {{- range $key, $isUsed := dict "clusterSecret" true "tls" .Values.tls.enabled "workerToken" (or .Values.workers (not .Values.clusterSecret.existingSecret)) }}
     {{- if and $isUsed (not (get $.Values $key).existingSecret) }}
       {{- $missing = append $missing (printf "%s.existingSecret" $key) }}
     {{- end }}

@@ -18,7 +18,10 @@
 {{- $_ := set $secrets "ca" (include "croncord.caSecret" .) }}
 {{- $own = merge $own (dict "tls_auto" true "tls_mode" .Values.tls.mode "tls_ca" "/run/croncord/ca/tls.crt" "tls_ca_key" "/run/croncord/ca/tls.key") }}
 {{- end }}
-{{- if .Values.workers }}
+{{- if and (include "croncord.jobsOnWorkers" .) (not (hasKey (.Values.settings | default dict) "run_jobs")) }}
+{{- $_ := set $own "run_jobs" (dig "settings" "run_jobs" false $members) }}
+{{- end }}
+{{- if include "croncord.hasWorkers" . }}
 {{- $_ := set $secrets "worker" (include "croncord.workerTokenSecret" .) }}
 {{- $_ := set $own "worker_token_file" "/run/croncord/worker/token" }}
 {{- end }}
@@ -33,7 +36,7 @@ data:
   croncord.toml: | {{- trim $configFile | nindent 4 }}
 ---
 # The peer list is not part of the pod template, so scaling restarts no member. Only an empty member needs it.
-# The hook and checks.yaml read this ConfigMap before an upgrade changes it.
+# The hook, checks.yaml and _workers.tpl read this ConfigMap before an upgrade changes it.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -48,6 +51,7 @@ data:
   clusterSecret: {{ include "croncord.clusterSecret" . | quote }}
   acceptSecret: {{ quote .Values.clusterSecret.acceptSecret }}
   tlsMode: {{ include "croncord.tlsMode" . | quote }}
+  jobsOnWorkers: {{ include "croncord.jobsOnWorkers" . | quote }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

@@ -6,7 +6,7 @@ neither a rollback nor a new installation over old volumes changes it. checks.ya
 {{- if not .Values.clusterSecret.existingSecret }}
 {{- $_ := set $generated (include "croncord.clusterSecret" .) (dict "secret" (randAlphaNum 43 | b64enc)) }}
 {{- end }}
-{{- if and .Values.workers (not .Values.workerToken.existingSecret) }}
+{{- if and (include "croncord.hasWorkers" .) (not .Values.workerToken.existingSecret) }}
 {{- $_ := set $generated (include "croncord.workerTokenSecret" .) (dict "token" (randAlphaNum 43 | b64enc)) }}
 {{- end }}
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}

@@ -1,4 +1,8 @@
-{{- range $pool, $node := .Values.workers }}
+{{- $pools := .Values.workers }}
+{{- if include "croncord.hasDefaultPool" . }}
+{{- $pools = dict "default" (dict "replicas" 2) }}
+{{- end }}
+{{- range $pool, $node := $pools }}
 {{- $name := printf "%s-worker-%s" (include "croncord.name" $) $pool }}
 {{- $labels := printf "%s\napp.kubernetes.io/component: worker-%s" (include "croncord.labels" $) $pool }}
 {{- $url := printf "%s://%s:8470" (include "croncord.scheme" $) (include "croncord.membersHost" $) }}
