@@ -28,7 +28,9 @@ from tests.support.system.container_runtimes import Podman
 from tests.testbed import builds
 
 EARLIER_IMAGE = "croncord-test-earlier"
-"""The image of 0.3, with the current package in it."""
+"""The image of 0.3, with the package of the latest release in it."""
+LATEST_IMAGE = "croncord-test-latest"
+"""The image of the latest release."""
 _BUILDER = os.environ.get("CRONCORD_TEST_BUILDER")
 _WITHOUT_REGISTRY = """docker() {
   [ "$1" != build ] || set -- build --pull=never --network=host "${@:2}"
@@ -38,7 +40,7 @@ _BASE_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 def build_images(directory: Path) -> None:
-    current_file, earlier_file = _container_files()
+    current_file, earlier_file, latest_file = _container_files()
     commands = [
         f'docker() {{ command {_BUILDER} "$@"; }}' if _BUILDER else _WITHOUT_REGISTRY,
         "make() { :; }",
@@ -47,19 +49,21 @@ def build_images(directory: Path) -> None:
             for name, tree in _local_bases().items()
         ),
         header_commands(current_file),
-        f"docker build -t {EARLIER_IMAGE} -f {shlex.quote(str(earlier_file))} dist",
+        f"docker build -t {EARLIER_IMAGE} -f {shlex.quote(str(earlier_file))} latest",
+        f"docker build -t {LATEST_IMAGE} -f {shlex.quote(str(latest_file))} latest",
         *(
             f'rm -f "$1/{it}.tar"; docker save -o "$1/{it}.tar" {it}'
-            for it in ("croncord", EARLIER_IMAGE)
+            for it in ("croncord", EARLIER_IMAGE, LATEST_IMAGE)
         ),
-        f'docker rmi {EARLIER_IMAGE}; chmod 644 "$1"/*.tar',
+        f'docker rmi {EARLIER_IMAGE} {LATEST_IMAGE}; chmod 644 "$1"/*.tar',
     ]
     shell = ["bash", "-eo", "pipefail", "-c", "\n".join(commands), "bash", directory]
     # Not in the checkout, whose dist may hold several packages.
     with tempfile.TemporaryDirectory() as top:
         shutil.copytree(CONTAINER_FILES, f"{top}/deploy/container")
-        Path(top, "dist").mkdir()
-        shutil.copy(builds.package(), f"{top}/dist")
+        for name, package in (("dist", builds.package()), ("latest", builds.latest_package())):
+            Path(top, name).mkdir()
+            shutil.copy(package, Path(top, name))
         variables = None
         if not _BUILDER:
             variables = Podman(Path(top), "overlay").environment
@@ -69,7 +73,8 @@ def build_images(directory: Path) -> None:
 
 def _container_files() -> list[Path]:
     (release,) = (it for it in releases() if it.version.startswith("0.3."))
-    return [it / "deploy/container/Containerfile" for it in (ROOT, release.source)]
+    sources = (ROOT, release.source, releases()[-1].source)
+    return [it / "deploy/container/Containerfile" for it in sources]
 
 
 def _local_bases() -> dict[str, Path]:

@@ -39,6 +39,12 @@ def test_the_cluster_survives_a_crash_and_new_containers(project):
     assert project.node("n3").cli("run", "logs", before) == "n2"
 
 
+def test_a_job_gets_neither_the_secret_nor_the_files_and_processes_of_a_node(project):
+    project.follow_header()
+    project.wait_all_up()
+    assert project.node("n1").reach_of_a_job("/run/secrets/cluster") == []
+
+
 def test_the_cluster_starts_after_a_reboot(project):
     project.follow_header()
     project.node("n1").create_job("where", "hostname")

@@ -4,7 +4,8 @@ import secrets
 
 import pytest
 
-from tests.containers.build_images import EARLIER_IMAGE
+from croncord.domain.feature_level import LEVEL
+from tests.containers.build_images import EARLIER_IMAGE, LATEST_IMAGE
 from tests.support.system.container_engine import DATA_DIR
 from tests.support.waiting import wait_until
 
@@ -46,11 +47,11 @@ def test_jobs_work(start, uid, options):
     node.create_job("report", REPORT, "--secret", "PASSWORD")
     report = node.run_job("report")
     user, length, masked = node.cli("run", "logs", report).splitlines()
-    assert (user, length) == (str(uid), "13")
+    assert (user, length) == (str(uid) if options else "999", "13")
     assert "horse" not in masked
     node.sh(f"croncord run artifacts {report} --to /dev/shm")
     assert node.sh("cat /dev/shm/report.txt") == "content"
-    if uid:
+    if user != "0":
         node.create_job("write", "touch file ~/other")
         node.run_job("write")
 
@@ -73,10 +74,37 @@ def test_jobs_work(start, uid, options):
 
 
 @pytest.mark.parametrize("options", [[], ["--read-only"]], ids=["default", "read-only"])
-def test_a_root_node_runs_jobs_as_other_users(start, options):
-    node = start(*options)
+def test_a_root_node_keeps_its_files_and_processes_from_jobs(start, options):
+    assert start(*options).reach_of_a_job() == []
+
+
+def test_a_root_node_can_allow_other_users(start):
+    node = start("--env", "CRONCORD_ALLOW_OTHER_USERS=true")
     node.create_job("who", "id -un", "--user", "nobody")
     assert node.cli("run", "logs", node.run_job("who")) == "nobody"
+
+
+def test_only_admins_can_put_a_job_on_a_node_without_root(start):
+    node = start("--user", "999")
+    refused = node.sh(f"! {node.operator()} croncord job create mine --command true 2>&1")
+    assert "admin" in refused
+    node.create_job("of-admin", "true")
+    node.run_job("of-admin")
+
+
+@pytest.mark.parametrize(("user", "name"), [("0", "root"), ("999", "croncord")])
+def test_a_volume_of_the_latest_release_keeps_its_jobs_and_is_closed_to_new_ones(
+    start, engine, user, name
+):
+    node = start("--user", user, image=engine.load(LATEST_IMAGE))
+    node.create_job("who", "id -un; pwd; cat kept || echo 1 | tee kept")
+    before = node.cli("run", "logs", node.run_job("who")).splitlines()
+    node = start()
+    wait_until(lambda: node.sh(f"stat -c %u {DATA_DIR}/node.json") == "0", "the node's restart")
+    node.wait_ready()
+    wait_until(lambda: node.json("cluster", "status")["level"]["agreed"] == LEVEL, "the new level")
+    assert node.cli("run", "logs", node.run_job("who")).splitlines() == [name, before[1], "1"]
+    assert node.reach_of_a_job() == []
 
 
 def test_a_volume_of_the_earlier_image_works_as_root_and_after_chown_as_croncord(
@@ -91,6 +119,7 @@ def test_a_volume_of_the_earlier_image_works_as_root_and_after_chown_as_croncord
     assert DATA_DIR in refused.stderr
     engine.as_root(f"chown -R croncord {DATA_DIR}", f"{volume}:{DATA_DIR}")
     node = start("--user", "croncord", *RESTRICTED)
+    node.cli("job", "edit", "who", "--user", "croncord")
     assert node.cli("run", "logs", node.run_job("who")) == "croncord"
 
 

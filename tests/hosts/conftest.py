@@ -30,7 +30,9 @@ def scenario(host_count, tmp_path_factory):
     lab = Lab(program, directory)
     lab.down()
     lab.up(host_count)
-    recap = lab.play("site.yml", wheel=Path(os.environ["CRONCORD_TEST_WHEEL"]))
+    recap = lab.play(
+        "site.yml", wheel=Path(os.environ["CRONCORD_TEST_WHEEL"]), croncord_run_as="root"
+    )
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     yield Scenario(lab, directory, seed)
     if not os.environ.get("CRONCORD_TEST_KEEP_HOSTS"):

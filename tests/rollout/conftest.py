@@ -43,7 +43,7 @@ def lab(request, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def cluster(lab, wheel):
-    """The same hosts with a cluster on them."""
-    recap = lab.play("site.yml", wheel=wheel)
+    """The same hosts with a cluster on them, which allows jobs of any user."""
+    recap = lab.play("site.yml", wheel=wheel, croncord_run_as="root")
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     return lab

@@ -97,11 +97,11 @@ def by_role(control, members):
 
 
 def credentials(shell):
-    """Return what a member has to keep: the secret, the CA, its certificate and its user."""
+    """Return what a member has to keep: the secret, the CA, its certificate and its jobs' user."""
     return shell("""
         cd /var/lib/croncord; cat cluster.secret || cat /etc/croncord/secret
         cat ca.pem; cat tls/node.pem || cat /etc/croncord/cert.pem
-        ps -o user= -p $(systemctl show croncord --value -p MainPID)
+        croncord job run who --node $(hostname) --follow
     """).stdout
 
 
@@ -115,6 +115,7 @@ def test_a_cluster_is_upgraded_and_gains_a_worker_without_losing_a_run(lab, meth
     {"pip": by_pip, "package": by_package, "role": by_role}[method](control, members)
     start_ticks(members[1])
     wait_for_tick(shells)
+    members[0]("croncord job create who --command 'id -un'")
     before = list(map(credentials, members))
     assert {it.split()[-1] for it in before} == {USERS[method]}
     assert all(LATEST.name in node["version"] for node in members[1].json("node list"))

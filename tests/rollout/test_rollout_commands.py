@@ -68,7 +68,6 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
         shell.install(install)
         shell.twice(first(command).stdout)
     worker.twice(first(of_worker).stdout)
-    worker("test -d /var/lib/croncord/job-home/.ssh")
 
     first(blocks("start/back-up.md", "Check the result")[0])
     assert first.node_states() == dict.fromkeys(("node1", "node2", "node3", "node4"), "up")

@@ -58,7 +58,7 @@ def settings(node):
 
 def wait_for_backup(node, directory):
     owners = f"stat -c %U {directory}/*.backup || true"
-    assert wait_for(lambda: set(node(owners).stdout.split()), 300, "a backup") == {"croncord"}
+    assert wait_for(lambda: set(node(owners).stdout.split()), 300, "a backup") == {"root"}
 
 
 def test_unset_variables_leave_the_nodes_settings(node, play):
@@ -99,17 +99,16 @@ def test_the_error_message_brings_back_a_node_whose_journal_was_emptied(node, pl
     printed = node("\n".join(commands)).stderr
     node(re.search(r"(?m)^  croncord cluster init.*", printed)[0])
     assert "(croncord)" in node("croncord job run who --follow").stdout
-    assert not node(f"find {DATA} ! -user croncord").stdout
+    assert not node(f"find {DATA} -maxdepth 1 ! -user root").stdout
 
 
 def test_a_backup_directory_with_other_files_keeps_its_owner(node, play):
-    recap = play(settings={"backup_dir": "/var/log"}, fails=True)
-    assert "cannot write to /var/log" in recap.output
-    assert node("stat -c %U /var/log").stdout == "root\n"
-    assert "backup_dir" not in settings(node)
+    node("install -d -o backup /srv/shared; touch /srv/shared/other")
+    play(settings={"backup_dir": "/srv/shared"})
+    assert node("stat -c %U /srv/shared").stdout == "backup\n"
 
 
-def test_the_service_user_writes_backups_to_the_directory_of_the_inventory(node, play):
+def test_the_node_writes_backups_to_the_directory_of_the_inventory(node, play):
     play(settings={"backup_dir": BACKUPS})
     wait_for_backup(node, BACKUPS)
     assert play(settings={"backup_dir": BACKUPS}).changed == 0

@@ -65,6 +65,9 @@ def test_an_upgrade_during_a_run_keeps_all_files(host):
     wait_for(lambda: "mutex" in host(f"ls {DATA}").stdout, 120, "the long script")
 
     host.install(INSTALL)
+    owner = f"stat -c %U {DATA}/node.json"
+    wait_for(lambda: host(owner).stdout == "root\n", 120, "the node to take its files")
+    wait_for(lambda: host("croncord cluster status || true").stdout, 120, "the node")
     assert run(host, "export") == [f"{DATA}/job-home"] * 2
     host("touch /tmp/finish")
     wait_for(lambda: long not in host(f"ls {DATA}/runs").stdout, 120, "the end of the long script")
@@ -86,20 +89,15 @@ def test_a_restore_leaves_them_in_place(host):
     check_files(host)
 
 
-def test_a_root_node_gives_the_service_user_the_same_home(host):
-    host("mkdir -p /etc/systemd/system/croncord.service.d")
-    host.put("/etc/systemd/system/croncord.service.d/root.conf", b"[Service]\nUser=root\n")
-    host("systemctl daemon-reload; systemctl restart croncord")
-    assert run(host, "export") == ["/root"] * 2
-    host("croncord job edit export --user croncord; croncord job edit read --user croncord")
-    check_files(host)
-    host(f"rm -r {DATA}/job-home")
+def test_a_deleted_home_is_created_again(host):
+    host(f"mv {DATA}/job-home /srv/home")
     assert run(host, "export") == [f"{DATA}/job-home"] * 2
+    host(f"rm -r {DATA}/job-home; mv /srv/home {DATA}/job-home")
 
 
-def test_a_purge_says_that_it_deletes_them(host):
-    assert "home directory of its jobs" in host("apt-get purge --yes croncord").stdout
-    host(f"test ! -e {DATA}")
+def test_a_purge_keeps_them_and_says_so(host):
+    assert f"kept {DATA}/job-home" in host("apt-get purge --yes croncord").stdout
+    host(f"cd {DATA}; test -f job-home/out/a; test -f job-home/.ssh/config; test ! -e raft")
 
 
 def test_the_role_installs_offline_and_its_restore_keeps_the_files_of_jobs(lab, host, tmp_path):
@@ -114,9 +112,10 @@ def test_the_role_installs_offline_and_its_restore_keeps_the_files_of_jobs(lab, 
     play("site.yml", croncord_container_runtime="podman", croncord_container_networks=["shop"])
     host("grep -q '^container_network = .*shop' /etc/croncord/croncord.toml")
     host("grep -q ^croncord: /etc/subuid; test -e /var/lib/systemd/linger/croncord")
-    host(f"cd {DATA}; runuser -u croncord -- sh -c 'echo 1 >count; echo password >.pgpass'")
-    host(f"echo 'pwd; cat count {DATA}/count .pgpass' | croncord job create read --script -")
-    expected = [f"{DATA}/job-home", "1", "1", "password"]
+    host("croncord job create write --command 'echo 1 >count; echo password >.pgpass'")
+    run(host, "write")
+    host("echo 'pwd; cat count .pgpass' | croncord job create read --script -")
+    expected = [f"{DATA}/job-home", "1", "password"]
     assert run(host, "read") == expected
     host("croncord cluster backup role.backup")
     (tmp_path / "backup").write_bytes(host.get("role.backup"))

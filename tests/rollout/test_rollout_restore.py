@@ -64,7 +64,7 @@ def test_a_member_that_had_joined_becomes_the_first_member(members):
     founder(joined(token).stdout)
     check_cluster(members, {"report"})
     assert joined.get(f"{DATA}/cluster-ca.pem") == ca
-    assert not joined(f"find {DATA} ! -user croncord").stdout
+    assert not joined(f"find {DATA} -maxdepth 1 ! -user root").stdout
 
 
 def test_the_manual_undoes_the_restore(members):

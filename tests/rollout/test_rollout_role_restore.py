@@ -56,7 +56,7 @@ def shells(lab, play):
     found = [Shell(lab, host) for host in lab.hosts]
     for shell in found:
         shell(f"mkdir -p {DATA} /srv/disk/lost+found; mount --bind /srv/disk {DATA}")
-    play("site.yml", croncord_run_as="croncord")
+    play("site.yml")
     start_ticks(found[0])
     found[0]("croncord node reserve node4 --for team-a")
     wait_for_tick(found)
@@ -248,10 +248,9 @@ def test_another_control_node_saves_no_rejected_token(shells, play, tmp_path):
     assert not (tmp_path / "token").exists()
 
 
-def test_the_variable_changes_the_service_user_and_the_node_keeps_it(shells, play):
+def test_the_variable_allows_other_users_and_the_node_keeps_it(shells, play):
     shells[0]("croncord job create who --command 'id -un' --user nobody")
-    recap = play("site.yml", "--limit", "node2", croncord_run_as="root")
-    assert "Show what the new service user means" in recap.output
+    play("site.yml", "--limit", "node2", croncord_run_as="root")
     assert shells[0]("croncord job run who --follow").stdout == "nobody\n"
     assert play("site.yml", "--limit", "node2").changed == 0
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tests import ROOT
 from tests.support.prerequisites import require
+from tests.support.system import reach_probe
 from tests.support.system.container_runtimes import IS_DOCKER, ContainerRuntime
 from tests.support.waiting import wait_until
 
@@ -119,6 +120,23 @@ class Container:
 
     def create_job(self, name: str, script: str, *options: str) -> None:
         self.cli("job", "create", name, "--script", "-", *options, input=script)
+
+    def operator(self) -> str:
+        """Return the variable with which the CLI acts as a new operator."""
+        token = self.json("token", "create", "operator", "--role", "operator")["token"]
+        return f"CRONCORD_TOKEN={token}"
+
+    def reach_of_a_job(self, *files: str) -> list[str]:
+        """Return what an operator's job gets of the node's files, sockets and processes."""
+        source = Path(reach_probe.__file__).read_text()
+        python = ("exec", "-i", self.name, "python3.11", "-")
+        self.engine(*python, "list", DATA_DIR, *files, input=source)
+        assert f"read {DATA_DIR}/admin.token" in self.engine(*python, input=source)
+        create = f"{self.operator()} croncord job create probe --script - --node $(hostname)"
+        self.engine("exec", "-i", self.name, "sh", "-c", create, input=source)
+        *reached, end = self.cli("run", "logs", self.run_job("probe")).splitlines()
+        assert end == "done"
+        return reached
 
     def wait_run(self, run_id: str, state: str) -> dict:
         seen = {}

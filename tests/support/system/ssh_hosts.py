@@ -270,7 +270,7 @@ class Shell:
         before = self(state).stdout
         assert "already" in self(command).stdout
         assert self(state).stdout == before
-        assert not self("find /var/lib/croncord ! -user croncord").stdout
+        assert not self("find /var/lib/croncord -maxdepth 1 ! -user root").stdout
         return first
 
     def node_states(self):
