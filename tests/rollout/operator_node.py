@@ -66,6 +66,7 @@ class Node(Shell):
         of_root = self("python3 probe").stdout
         kinds = [f"read {DATA}/admin.token", f"write {DATA}/raft/", "connect ", "signal ", "/mem"]
         kinds += ["/cgroup.procs"] if has_unit else []
+        assert of_root.count("signal ") > 2  # the daemon, a shim, and the probe's parent
         assert [it for it in kinds if it not in of_root] == []
 
         self(f"{self.operator} job create probe --script probe")

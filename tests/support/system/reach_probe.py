@@ -28,9 +28,8 @@ def entries(top):
 def node_processes():
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
-            words = (process / "cmdline").read_text().split("\0")
-            is_node = "serve" in words or any("shim" in it or "spawn" in it for it in words)
-            if is_node and "croncord" in " ".join(words):
+            command = (process / "cmdline").read_text()
+            if "croncord\0serve" in command or "/croncord/node/" in command:
                 yield int(process.name)
 
 
