@@ -72,8 +72,8 @@ class Plan:
         self._is_kept = self._action == "keep"
         self._is_promoted = self._is_kept and node["was"] == "worker" and not self._is_worker
         minor = _minor_version(wanted["release"])
-        self._is_single_user = minor is not None and minor < 8
-        """Whether the release runs jobs as the user of the unit."""
+        self._is_before_0_8 = minor is not None and minor < 8
+        """Such a release runs jobs as the user of the unit, and rejects newer settings."""
         self._credential = self._choose_credential()
         self._problems: list[str] = []
         self._files: list[dict[str, Any]] = []
@@ -102,7 +102,7 @@ class Plan:
         self._secret()
         certificates = self._tls()
         self._settings |= {key: it for key, it in self._extra.items() if key != "tls_auto"}
-        users = self._single_user() if self._is_single_user else self._separate_users()
+        users = self._single_user() if self._is_before_0_8 else self._separate_users()
         self._unused_files()
         self._give_named_files()
         run_as = "root" if users["allows_others"] else users["job_user"]
@@ -113,7 +113,7 @@ class Plan:
             "node": {
                 "name": wanted["name"],
                 "action": self._action,
-                "unit_user": run_as if self._is_single_user else "root",
+                "unit_user": run_as if self._is_before_0_8 else "root",
                 "is_worker": self._is_worker,
                 "is_or_was_worker": self._is_worker or self._is_promoted,
                 "settings": self._settings,
@@ -125,7 +125,7 @@ class Plan:
                     "has_role_certificate": certificates == "node",
                 },
             },
-            "users": {**users, "is_single_user": self._is_single_user},
+            "users": {**users, "is_single_user": self._is_before_0_8},
             "files": self._files,
             "certificates": certificates,
             "terms": {
@@ -462,8 +462,7 @@ class Plan:
 
     def _record_tls_choice(self) -> None:
         """Set `no_tls` for `croncord_tls: false`, unless that is only an adopted cluster's default."""
-        is_unknown_setting = _minor_version(self._wanted["release"]) == 7
-        if self._wanted["tls"] or self._is_worker or is_unknown_setting:
+        if self._wanted["tls"] or self._is_worker or self._is_before_0_8:
             self._settings["no_tls"] = None
         elif self._cluster["default_tls"]:
             self._settings["no_tls"] = True

@@ -281,7 +281,7 @@ class Node:
                     done.append(file)
             self._activate()
         except (OSError, RuntimeError) as error:
-            for file in reversed(done):
+            for file in filter(self._may_undo, reversed(done)):
                 with self._access_to(file):
                     file.undo()
             self._module.run_command(["systemctl", "daemon-reload"])
@@ -291,6 +291,10 @@ class Node:
         for file in self._files:
             with self._access_to(file):
                 file.backup.unlink(missing_ok=True)
+
+    def _may_undo(self, file: File) -> bool:
+        """Keep a rollback's `User=`: the older package may be installed, and would run jobs as root."""
+        return file.path.name != "10-user.conf" or self._plan["unit_user"] == "root"
 
     @staticmethod
     def _is_still_in_use(file: File) -> bool:
