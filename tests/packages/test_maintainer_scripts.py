@@ -7,6 +7,7 @@ import pytest
 
 from croncord.config.node_identity import NodeIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir
+from tests.support.releases import releases
 
 ROOT = Path(__file__).parents[2]
 SCRIPTS = ROOT / "deploy/packages/deb"
@@ -90,3 +91,9 @@ def test_git_ignores_the_credentials_and_backups_of_a_deployment():
     ]
     command = ["git", "check-ignore", "--no-index", "tests/data/releases/new/croncord.backup"]
     assert subprocess.check_output([*command, *ignored], cwd=ROOT, text=True).split() == ignored
+
+
+def test_the_configuration_file_is_that_of_the_latest_release():
+    """Otherwise dpkg stops each upgrade with a question, because `cluster init` has edited it."""
+    name = "deploy/packages/croncord.toml"
+    assert (ROOT / name).read_bytes() == (releases()[-1].source / name).read_bytes()
