@@ -188,7 +188,9 @@ def start_as_root() -> None:
         if not ROOT_DROP_IN.parent.exists():
             ROOT_DROP_IN.parent.mkdir()
             ROOT_DROP_IN.parent.chmod(0o755)
-        write_private(ROOT_DROP_IN, b"[Service]\nUser=root\n", mode=0o644)
+        # `python -m` would import from the working directory, which the former user could write.
+        text = b"[Service]\nUser=root\nEnvironment=PYTHONSAFEPATH=1\n"
+        write_private(ROOT_DROP_IN, text, mode=0o644)
     except OSError as error:
         raise ConfigError(f"cannot write {ROOT_DROP_IN}: {os_error_text(error)}") from None
     reload_units()
