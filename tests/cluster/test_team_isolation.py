@@ -30,12 +30,12 @@ def test_teams_and_starters_get_no_more_than_their_grants(tmp_path, capfd):
         script = tmp_path / "script.sh"
         script.write_text(READ_TOKEN)
         create = ("job", "create", "grab", "--script", str(script), "--tag", "team-a")
-        for user in ((), ("--user", daemon_user)):
-            status, printed = croncord(*create, *user, token=plain)
-            assert (status, "run_as" in printed) == (4, True), printed
-        printed = croncord("doctor")[1]
-        assert f"token:trusted (as {daemon_user})" in printed
-        assert "another team's: token:plain" in printed
+        status, printed = croncord(*create, "--user", daemon_user, token=plain)
+        assert (status, "run_as" in printed) == (4, True), printed
+        is_named = "the node's credentials: token:trusted" in " ".join(
+            croncord("doctor")[1].split()
+        )
+        assert is_named == (daemon_user == "root")
 
         node.call("PUT", "/api/v1/secrets/DB", {"value": "first-value"})
         script.write_text("echo $DB | base64")

@@ -54,7 +54,7 @@ class SampleSource:
             )
 
         await self._backend.services.plans.commit(
-            source_caller(source), planned.changes, build=build
+            source_caller(self._backend.replica.state, source), planned.changes, build=build
         )
 
     async def sync(self, *jobs, **options):

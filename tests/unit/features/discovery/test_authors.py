@@ -257,8 +257,7 @@ async def test_edited_code_needs_no_confirmation_while_the_user_stays(adopted):
 
 async def test_an_update_lifts_no_restriction_of_the_editors_job(adopted):
     host = adopted
-    any_user = Caller("user:eve", "viewer", "", grants=(replace(GRANT, run_as=()),))
-    await edit(host, any_user, tags=["team-a", "team-b"])
+    await edit(host, EDITOR, tags=["team-a", "team-b"])
     host.write(host.read().replace("0 3", "0 4"))
     await update(host)
     restricted = JobRights(needs_own_user=True, foreign_tags=("team-b",))

@@ -58,7 +58,7 @@ script_file = "beside.sh"
 @pytest.fixture
 async def page_client(backend):
     async with open_pages(backend) as page_client:
-        await page_client.sign_in("operator")
+        await page_client.sign_in("admin")  # who can choose the jobs' users
         yield page_client
 
 

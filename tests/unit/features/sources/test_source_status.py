@@ -94,7 +94,7 @@ async def test_override_that_is_committed_or_reset_is_not_notified(backend, shop
 async def test_team_sees_its_failed_source_and_no_other(backend, shop):
     team = GitSource(backend, "team")
     team.push(load=OF_TEAM, moved=OF_TEAM)
-    await team.set(tags=("a",))
+    await team.set(tags=("a",), run_as=("nobody",))
     await team.poll()
     await backend.services.jobs.patch(OVERRIDING, "moved", {"tags": ["b"], "name": "hidden"})
     team.push(broken="nice = 99")
@@ -118,7 +118,7 @@ async def test_team_sees_its_failed_source_and_no_other(backend, shop):
 async def test_hint_names_no_command_that_the_team_cannot_run(backend):
     team = GitSource(backend)
     team.push(load=OF_TEAM)
-    await team.set(tags=("a",), manual=True)
+    await team.set(tags=("a",), run_as=("nobody",), manual=True)
     assert "source sync" in (await team.poll()).hint
     assert (await team.show(member("a"))).hint == "Ask an admin to sync the source."
 
@@ -142,6 +142,7 @@ async def test_only_admins_see_the_user_name_in_the_url(backend):
 
 @pytest.mark.full
 async def test_narrowed_grant_is_checked_against_unchanged_jobs(backend, shop):
+    await shop.set(run_as=("*",))
     shop.push(report='tags = ["a"]\nuser = "root"')
     await shop.poll()
     await shop.set(tags=("a",), run_as=("nobody",))

@@ -11,7 +11,9 @@ from croncord.service.auth.rbac import Caller
 from croncord.state.cluster.nodes import PutNode
 from tests.support.backend.services import ADMIN
 
-TEAM = Caller("user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",)),))
+TEAM = Caller(
+    "user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",), run_as=("deploy",)),)
+)
 OFFERED = ("containers", "container-volume:own@a", "container-volume:other@b")
 
 

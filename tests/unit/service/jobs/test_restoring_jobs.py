@@ -21,7 +21,9 @@ from tests.support.backend.services import ADMIN
 from tests.support.builders import attention, secret
 from tests.support.state.snapshots import through_snapshot
 
-SHOP = Caller("user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),))
+SHOP = Caller(
+    "user:sam", "viewer", "", grants=(Grant(role="operator", tags=("shop",), run_as=("app",)),)
+)
 OF_SHOP = {"tags": ["shop"], "user": "app"}
 
 

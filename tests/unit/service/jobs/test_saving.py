@@ -186,7 +186,7 @@ async def test_the_audit_log_does_not_attribute_a_kept_pause_to_the_edit(api):
 
 
 async def test_saving_the_same_definition_with_other_rights_takes_effect(backend):
-    grant = Grant(role="operator", tags=("shop",))
+    grant = Grant(role="operator", tags=("shop",), run_as=("www-data",))
     fields = JOB | {"tags": ["shop"], "user": "www-data"}
     await backend.services.jobs.create(Caller("token:shop", "viewer", "", grants=(grant,)), fields)
     assert stored(backend).rights.needs_own_user

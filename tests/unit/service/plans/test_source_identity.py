@@ -196,10 +196,10 @@ async def test_other_teams_removed_job_continues_only_on_request(backend, shop):
 
 async def test_hidden_deleted_job_is_neither_restored_nor_named(backend):
     bank = await SampleSource.add(backend, "bank", prune=True)
-    await bank.sync(A | {"tags": ["bank"], "user": "app"}, KEEP)
+    await bank.sync(A | {"tags": ["bank"]}, KEEP)
     await bank.sync(KEEP)
     shop = await SampleSource.add(backend, tags=("shop",))
-    planned = await shop.plan(A | {"tags": ["shop"], "user": "app"})
+    planned = await shop.plan(A | {"tags": ["shop"]})
     await shop.apply(planned)
     assert "bank" not in repr(planned.plan)
     assert len(backend.replica.state.deleted_jobs) == 1
@@ -208,7 +208,7 @@ async def test_hidden_deleted_job_is_neither_restored_nor_named(backend):
 @pytest.mark.parametrize("theirs", [{"tags": ["shop"]}, {"user": "app"}, {"owner": "shop"}])
 async def test_plain_sync_never_overwrites_another_teams_job(backend, theirs):
     created = await backend.job("cleanup", **theirs)
-    ops, unrelated = await SampleSource.add(backend), job("cleanup", **EDITED)
+    ops, unrelated = await SampleSource.add(backend, run_as=("*",)), job("cleanup", **EDITED)
     (error,) = (await ops.plan(unrelated, manual=True)).plan.errors
     assert "--take-over" in error.hint
     assert not (await ops.plan(unrelated | theirs, manual=True)).plan.errors

@@ -21,7 +21,11 @@ A, B, C = job("a"), job("b"), job("c")
 B_AFTER_A = job("b", after=[{"job": "a"}], for_each={"from": "a"})
 TEAM = {"tags": ["shop"], "user": "app"}
 PIPELINE = Caller(
-    "token:ci", "viewer", "", grants=(Grant(role="operator", tags=("shop",)),), scopes=("plan",)
+    "token:ci",
+    "viewer",
+    "",
+    grants=(Grant(role="operator", tags=("shop",), run_as=("app",)),),
+    scopes=("plan",),
 )
 
 
@@ -222,7 +226,7 @@ async def test_source_has_only_its_grants(backend, jobs):
 
 
 async def test_hidden_dependency_stays_as_drift_and_is_not_shown(backend, jobs):
-    shop = await SampleSource.add(backend, tags=("shop",))
+    shop = await SampleSource.add(backend, tags=("shop",), run_as=("app",))
     await backend.job("hidden")
     await shop.sync(A | TEAM)
     await jobs.patch(FIXER, "a", {"after": [{"job": "hidden"}], "owner": "x"})
@@ -237,7 +241,7 @@ async def test_plan_token_plans_only_sources_within_its_tags(backend):
         body = DesiredJobs(jobs=(B | TEAM,), source=source, **more)
         return await backend.services.plans.plan(caller, PlanRequest(body=body))
 
-    shop = await SampleSource.add(backend, tags=("shop",))
+    shop = await SampleSource.add(backend, tags=("shop",), run_as=("app",))
     await shop.sync(A | TEAM)
     await SampleSource.add(backend, "wider", tags=("shop", "bank"))
     await SampleSource.add(backend, "all")

@@ -211,7 +211,7 @@ async def test_edit_that_is_not_atomic_stops_when_the_cluster_fails(
 
 async def test_limited_user_edits_only_own_jobs_and_keeps_hidden_dependencies(backend):
     await backend.job("mine", tags=["team"], after=[{"job": "a"}], user="app")
-    grants = (Grant(role="operator", tags=("team",)), Grant(tags=("test",)))
+    grants = (Grant(role="operator", tags=("team",), run_as=("app",)), Grant(tags=("test",)))
     caller = Caller("user:tina", "operator", "", grants=grants)
     targets = tuple(ops.BulkTarget(job=it) for it in ("mine", "d", "b"))
     for dry_run in (True, False):

@@ -296,9 +296,9 @@ async def test_errors_do_not_reveal_a_hidden_upstream_job(backend):
 
 
 async def test_the_job_page_names_the_user_of_the_script(page_client, backend):
-    assert "<dd>the daemon&#39;s user</dd>" in await page_client.text("/jobs/backup")
+    assert "<dd>the default user</dd>" in await page_client.text("/jobs/backup")
     own = replace(vitals("n1", START), daemon_user="root")
     backend.node_reports = (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
-    assert "<dd>root (the daemon&#39;s user)</dd>" in await page_client.text("/jobs/backup")
+    assert "<dd>root (the default user)</dd>" in await page_client.text("/jobs/backup")
     await backend.services.jobs.patch(ADMIN, "backup", {"user": "pg"})
     assert "<dt>Runs as</dt><dd>pg</dd>" in await page_client.text("/jobs/backup")
