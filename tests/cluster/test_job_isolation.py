@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.fleet import Fleet, FleetNode, free_ports, wait_for
 from tests.support.releases import release_at
 from tests.support.system.unix_users import (
     AS_JOB_USER,
@@ -58,7 +58,7 @@ class Host:
         self.fleet.token_file.chmod(0o600)
         self.node = self.fleet["n1"]
         self.data_dir = self.node.data_dir
-        self._inside = host_with_job_user(directory, self.data_dir)
+        self.inside = host_with_job_user(directory, self.data_dir)
 
     def start(self, *, level=None, as_job_user=False, **variables):
         if self.node.is_alive:
@@ -68,7 +68,7 @@ class Host:
             for path in (self.data_dir, self.fleet.token_file):
                 os.chown(path, JOB_UID, JOB_UID)
         self.node.release = release_at(level) if level else None
-        self.node.inside = [*self._inside, *(AS_JOB_USER if as_job_user else ())]
+        self.node.inside = [*self.inside, *(AS_JOB_USER if as_job_user else ())]
         self.node.start(environment=with_default_users() | variables)
         self.fleet.wait_ready()
 
@@ -209,3 +209,42 @@ def test_a_node_takes_its_files_from_its_former_user_once_no_rollback_is_possibl
     ended = host.fleet.wait_run(long)
     assert (ended["state"], ended["files"]["count"]) == ("succeeded", 1)
     assert [it.name for it in victim.iterdir()] == ["file"]
+
+
+@pytest.mark.full
+def test_members_and_a_worker_take_their_files(host):
+    directory = host.fleet.directory
+    fleet = Fleet(directory, 2)
+    worker = FleetNode(fleet, "w1", *free_ports(2), ["--role", "worker", "--join", fleet["n1"].url])
+    nodes = [*fleet.nodes, worker]
+    for node in nodes:
+        node.data_dir.mkdir(mode=0o700)
+        node.release, node.inside = release_at(7), [*host.inside, *AS_JOB_USER]
+    for path in (fleet.token_file, directory / "secret", *(it.data_dir for it in nodes)):
+        os.chown(path, JOB_UID, JOB_UID)
+    try:
+        fleet.start_cluster()
+        member = fleet["n1"]
+        token = member.post("/api/v1/cluster/join-token", {"role": "worker"})["token"]
+        worker.start(environment=os.environ | {"CRONCORD_JOIN_TOKEN": token})
+        wait_for(lambda: [it["state"] for it in member.get("/api/v1/nodes")["items"]] == ["up"] * 3)
+        for node in nodes:
+            assert node.stop() == 0
+            node.release, node.inside = None, host.inside
+            node.start(environment=with_default_users())
+            if node is not worker:
+                wait_for(node.is_ready)
+        records = [it.data_dir / "unix-users.json" for it in nodes]
+        wait_for(lambda: all(it.exists() for it in records))
+        wait_for(fleet["n2"].is_ready)
+        keys = [directory / "secret", directory / "n1/admin.token", directory / "w1/worker.key"]
+        assert all(it.exists() for it in keys)
+        script = "\n".join(f"test ! -r {it}" for it in keys)
+        for node in nodes:
+            job = {"name": node.name, "script": script, "target": {"nodes": [node.name]}}
+            member.post("/api/v1/jobs", job)
+            run = fleet.wait_run(member.post(f"/api/v1/jobs/{node.name}/run")["id"])
+            assert run["state"] == "succeeded"
+            assert psutil.Process(node.process.pid).uids() == (0, 0, 0)
+    finally:
+        fleet.close()

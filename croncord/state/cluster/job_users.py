@@ -33,11 +33,14 @@ def launch_level(state: ClusterState, name: str) -> int:
 
 def user_on(state: ClusterState, job: Job, name: str) -> str:
     """Return the user that a job asks a node for; empty for the node's job user."""
+    return job.user_on(name) or implied_user(state, name)
+
+
+def implied_user(state: ClusterState, name: str) -> str:
+    """Return root if that is still the user of this node's jobs that name none; otherwise empty."""
     node = state.nodes.get(name)
     is_root = node is not None and node.service_user == _ROOT
-    if is_root and not job.spec.user and not state.has(Rule.JOB_USERS):
-        return _ROOT
-    return job.user_on(name)
+    return _ROOT if is_root and not state.has(Rule.JOB_USERS) else ""
 
 
 def _has_unknown_user(node: Node) -> bool:

@@ -17,6 +17,7 @@ from croncord.service.alert_routing import recipients
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees_all, visibility_key
 from croncord.service.lookup import external_secrets, find_job
+from croncord.state.cluster.job_users import implied_user
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.state.state import ClusterState
 from croncord.web.pages.jobs.diff import comparison_of
@@ -90,7 +91,7 @@ def _default_user(services: Services, spec: JobSpec) -> str:
     for report in client.node_reports():
         node = client.state.nodes.get(report.vitals.name)
         if node and report.vitals.daemon_user and matches(spec.target, node):
-            users.add(report.vitals.daemon_user)
+            users.add(implied_user(client.state, node.name) or report.vitals.daemon_user)
     if spec.container.image and not reaches_host(spec.container):
         return "the image's user"
     if not users:
