@@ -123,7 +123,7 @@ def _end(certificate: x509.Certificate) -> datetime:
 
 def files_for(args: dict[str, Any], ca: tuple[str, str]) -> list[dict[str, Any]]:
     """Return the files that `provide` asks for: `node`, `ca` or `ca_key`."""
-    private = {"is_for_node": True, "mode": 0o600}
+    private: dict[str, Any] = {"is_for_node": True, "mode": 0o600}
     if args["provide"] == "ca_key":  # the node imports and deletes them when it starts
         pairs = (
             (f"{args['data_dir']}/tls/ca.pem", ca[0]),
