@@ -97,13 +97,14 @@ def test_a_volume_of_the_latest_release_keeps_its_jobs_and_is_closed_to_new_ones
     start, engine, user, name
 ):
     node = start("--user", user, image=engine.load(LATEST_IMAGE))
-    node.create_job("who", "id -un; pwd; cat kept || echo 1 | tee kept")
+    node.create_job("who", "id -un; pwd; echo run >>count; wc -l <count")
     before = node.cli("run", "logs", node.run_job("who")).splitlines()
     node = start()
     wait_until(lambda: node.sh(f"stat -c %u {DATA_DIR}/node.json") == "0", "the node's restart")
     node.wait_ready()
     wait_until(lambda: node.json("cluster", "status")["level"]["agreed"] == LEVEL, "the new level")
-    assert node.cli("run", "logs", node.run_job("who")).splitlines() == [name, before[1], "1"]
+    runs = "1" if name == "root" else "2"  # /root is not in the volume
+    assert node.cli("run", "logs", node.run_job("who")).splitlines() == [name, before[1], runs]
     assert node.reach_of_a_job() == []
 
 

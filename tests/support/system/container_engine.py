@@ -132,7 +132,8 @@ class Container:
         python = ("exec", "-i", self.name, "python3.11", "-")
         self.engine(*python, "list", DATA_DIR, *files, input=source)
         assert f"read {DATA_DIR}/admin.token" in self.engine(*python, input=source)
-        create = f"{self.operator()} croncord job create probe --script - --node $(hostname)"
+        node = json.loads(self.sh(f"cat {DATA_DIR}/node.json"))["name"]
+        create = f"{self.operator()} croncord job create probe --script - --node {node}"
         self.engine("exec", "-i", self.name, "sh", "-c", create, input=source)
         *reached, end = self.cli("run", "logs", self.run_job("probe")).splitlines()
         assert end == "done"
