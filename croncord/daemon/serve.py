@@ -153,8 +153,8 @@ def _run_node(args: argparse.Namespace) -> int:
     os.umask(0o077)  # jobs can enter the data directory
     _wait_for_mounts()
     try:
-        settings = _prepare_unix_users(args)
         check_digest_encoding()
+        settings = _prepare_unix_users(args)
     except CronCordError as error:
         return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)

@@ -289,6 +289,11 @@ class Container(Value, frozen=True, kw_only=True):
     shm_size: Annotated[Annotated[int, msgspec.Meta(ge=MEGABYTE, le=2**50)] | None, SPARSE] = None
     """The size of `/dev/shm` in bytes; None for the runtime's default."""
 
+    @property
+    def reaches_host(self) -> bool:
+        """Whether it has a path or the network of its host."""
+        return self.network == "host" or any(it.startswith("/") for it in self.volumes)
+
 
 class JobSpec(Value, frozen=True, kw_only=True):
     """The definition of a job."""

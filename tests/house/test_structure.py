@@ -19,7 +19,9 @@ LAYERS = {
     "croncord": BASE,
     "croncord.state": STATE,
     "croncord.upgrades": STATE,
+    "croncord.upgrades.former_user": PROGRAM,
     "croncord.upgrades.host": PROGRAM,
+    "croncord.upgrades.node_files": PROGRAM,
     "croncord.upgrades.start": PROGRAM,
     "croncord.raft": INFRASTRUCTURE,
     "croncord.node": INFRASTRUCTURE,
@@ -179,7 +181,9 @@ def test_only_the_visibility_module_decides_what_a_caller_can_read():
         r"\bgranted_tags\b": ("service/auth/rbac.py", "service/auth/visibility.py"),
         r"\.covers\(": (
             "service/auth/rbac.py",
+            "domain/auth/user_rights.py",
             "state/auth/accounts.py",
+            "state/cluster/job_users.py",
             "cli/auth/permissions.py",
         ),
     }

@@ -288,8 +288,3 @@ def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
         yield FieldError(
             "limits.memory_bytes", f"must be at least {MEMORY_BYTES_MIN} (6 MiB) for a container"
         )
-
-
-def reaches_host(container: Container) -> bool:
-    """Return whether a container has a path or the network of its host."""
-    return container.network == "host" or any(it.startswith("/") for it in container.volumes)

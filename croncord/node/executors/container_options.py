@@ -341,7 +341,7 @@ def has_host_user(settings: ContainerSettings, request: LaunchRequest, account: 
     """
     if not is_limited(settings, account):
         return account.uid == 0 and bool(request.user)
-    return bool(request.user) or _has_host_path(request) or request.container.network == "host"
+    return bool(request.user) or request.container.reaches_host
 
 
 def _has_host_path(request: LaunchRequest) -> bool:

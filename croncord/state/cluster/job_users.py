@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import DEFAULT_JOB_USER, RUN_AS_MAX, Grant
 from croncord.domain.feature_level import OLDEST_LEVEL, Rule
-from croncord.domain.jobs.container_rules import reaches_host
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
@@ -108,7 +107,7 @@ def _had_nodes_user(job: Job) -> bool:
     spec = job.spec
     if spec.user or spec.heartbeat or job.rights.needs_own_user:
         return False
-    return not spec.container.image or reaches_host(spec.container)
+    return not spec.container.image or spec.container.reaches_host
 
 
 def _with_run_as(state: ClusterState, grants: tuple[Grant, ...]) -> tuple[Grant, ...]:

@@ -64,4 +64,4 @@ def test_a_worker_imports_neither_raft_nor_the_converter():
     code = "import sys, croncord.daemon.worker; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     loaded = [it for it in modules if it.startswith(("croncord.raft", "croncord.upgrades."))]
-    assert loaded == ["croncord.upgrades.host"]
+    assert {it.rpartition(".")[2] for it in loaded} == {"former_user", "host", "node_files"}

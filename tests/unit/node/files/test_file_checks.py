@@ -14,6 +14,7 @@ from croncord.domain.jobs.file_pattern import path_matches
 from croncord.errors import NoLeader
 from croncord.node.files import processes
 from croncord.node.files.watcher import FileWatcher
+from croncord.node.process.job_users import JobUsers
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing, RunWatch
 from croncord.state.state import ClusterState
 from tests.support.builders import NOON
@@ -88,7 +89,9 @@ async def test_the_check_has_only_the_permissions_of_the_jobs_user(scans):
         Path(directory).chmod(0o755)  # noqa: ASYNC240
         assert not (await scans.check(wanted))[0].files[0].is_readable
         assert await seen(scans, replace(wanted, user="no-such-user")) == "user_refused"
-        assert await seen(scans, replace(wanted, user="", needs_own_user=True)) == "user_refused"
+        exposed = processes.ScanProcesses(JobUsers(exposure="it is the node's user"))
+        assert await seen(exposed, replace(wanted, user="", needs_own_user=True)) == "user_refused"
+        await exposed.stop()
 
 
 async def test_one_process_answers_1000_jobs_while_another_hangs(scans, tmp_path, monkeypatch):

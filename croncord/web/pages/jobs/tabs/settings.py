@@ -7,7 +7,6 @@ from markupsafe import Markup
 from msgspec.structs import replace
 
 from croncord.domain.jobs import field_table
-from croncord.domain.jobs.container_rules import reaches_host
 from croncord.domain.jobs.imported_lines import own_script
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.placement import matches
@@ -92,7 +91,7 @@ def _default_user(services: Services, spec: JobSpec) -> str:
         node = client.state.nodes.get(report.vitals.name)
         if node and report.vitals.daemon_user and matches(spec.target, node):
             users.add(implied_user(client.state, node.name) or report.vitals.daemon_user)
-    if spec.container.image and not reaches_host(spec.container):
+    if spec.container.image and not spec.container.reaches_host:
         return "the image's user"
     if not users:
         return "the default user"
