@@ -58,7 +58,7 @@ def test_the_installation_of_the_readme(node):
 
 def adopt_line(node):
     node.add_packages("cron")
-    node("useradd --create-home ada; echo '@yearly id -un; pwd' | crontab -u ada -")
+    node("echo '@yearly id -un; pwd' | crontab -u ada -")
     node(f"croncord discover adopt --node {node.name} --yes --accept mail")
     (job,) = (it["name"] for it in node.json("job list"))
     command = f"croncord job run {job} --follow; crontab -u ada -l"
@@ -70,7 +70,7 @@ def adopt_line(node):
 def test_an_upgrade_with_a_rollback(node, user):
     old = builds.package_0_7()
     node.install(INSTALL, old)
-    node("usermod --append --groups backup croncord")
+    node("useradd --create-home ada; usermod --append --groups backup croncord")
     node(f"croncord cluster init --run-as {user}")
     node.add_operator()
     show_adopted = adopt_line(node) if user == "root" else "true"  # only root can adopt
