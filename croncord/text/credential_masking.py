@@ -46,6 +46,10 @@ _ELLIPSIS: Final = r'"?…'
 _UNENCODED_IN_URLS: Final = (b"", b"/", b"!'()*", b"!#$%&'()+*,/:;=?@[]")
 """What is kept by most libraries, in a path, by JavaScript, and in a whole URL."""
 _BASE64_COLUMNS: Final = 76
+_OPENSSL_COLUMNS: Final = 64
+_WRAPPED_BYTES_MAX: Final = 512
+_BASE64_OFFSETS: Final = ((0, 0), (1, 2), (2, 3))
+"""Bytes before a value in its first group of three, and the characters that depend on them."""
 _URL_SAFE: Final = str.maketrans("+/", "-_")
 _ESCAPED_BY_GO: Final = {ord(it): f"\\u{ord(it):04x}" for it in "<>&"}
 
@@ -62,13 +66,25 @@ def _base64_forms(data: bytes) -> Iterator[str]:
 
     In `Authorization: Basic`, for example, the user's name comes first.
     """
-    for offset, shared in ((0, 0), (1, 2), (2, 3)):
+    for offset, shared in _BASE64_OFFSETS:
         padded = binascii.b2a_base64(bytes(offset) + data, newline=False).decode()
         own = padded[shared : (offset + len(data)) * 8 // 6]
         yield from (own, own.translate(_URL_SAFE), padded[shared:])
         if not offset:  # `base64` wraps its lines
             lines = (own[at : at + _BASE64_COLUMNS] for at in range(0, len(own), _BASE64_COLUMNS))
             yield from (it for it in lines if len(it) >= _LINE_CHARACTERS_MIN)
+
+
+def wrapped_base64_forms(data: bytes) -> Iterator[bytes]:
+    """Yield the data in Base64 with each set of line breaks that can fall into it."""
+    if not _LINE_CHARACTERS_MIN <= len(data) <= _WRAPPED_BYTES_MAX:
+        return
+    for offset, shared in _BASE64_OFFSETS:
+        text = binascii.b2a_base64(bytes(offset) + data)[: (offset + len(data)) * 8 // 6]
+        for columns in (_BASE64_COLUMNS, _OPENSSL_COLUMNS):
+            for first in range(4, min(columns + 1, len(text)), 4):
+                rest = (text[at : at + columns] for at in range(first, len(text), columns))
+                yield b"\n".join((text[shared:first], *rest))
 
 
 def _percent_forms(data: bytes) -> Iterator[str]:

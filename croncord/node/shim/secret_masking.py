@@ -14,7 +14,7 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import Final
 
-from croncord.text.credential_masking import encoded_forms
+from croncord.text.credential_masking import encoded_forms, wrapped_base64_forms
 from croncord.text.credentials import CHARACTERS_MIN
 from croncord.text.cuts import ESCAPE, SEQUENCE, without_open_end, without_sequences
 
@@ -38,8 +38,10 @@ class Mask:
         known.update(it.encode(errors="surrogateescape") for it in literals)
         self._known = sorted(known, key=len, reverse=True)
         self._by_first_byte: dict[int, list[bytes]] = {}
+        self._by_sample: dict[bytes, list[bytes]] = {}
         for form in self._known:
             self._by_first_byte.setdefault(form[0], []).append(form)
+            self._by_sample.setdefault(_sample(form), []).append(form)
         firsts = bytes(sorted(self._by_first_byte))
         self._beginning = re.compile(b"[" + re.escape(firsts) + b"]") if known else None
         self._held = b""
@@ -108,8 +110,9 @@ class Mask:
     def _scan(self, data: bytes, *, is_last: bool) -> tuple[list[tuple[int, int]], int]:
         """Return the spans of the secrets, and where the data to hold back starts."""
         # Most data has no form at all, and `in` is many times faster than a pattern.
-        present = [re.escape(it) for it in self._known if it in data]
-        pattern = re.compile(b"|".join(present)) if present else None
+        likely = (it for sample, forms in self._by_sample.items() if sample in data for it in forms)
+        present = sorted((it for it in likely if it in data), key=len, reverse=True)
+        pattern = re.compile(b"|".join(map(re.escape, present))) if present else None
         spans: list[tuple[int, int]] = []
         at = 0
         while True:
@@ -136,6 +139,12 @@ class Mask:
         return len(data)
 
 
+def _sample(form: bytes) -> bytes:
+    """Return an end of the form. Forms that differ only in a line break share few of these."""
+    start = form[:_LOOK_BYTES]
+    return form[-_LOOK_BYTES:] if b"\n" in start else start
+
+
 def _starred(data: bytes, spans: Iterable[tuple[int, int]]) -> bytes:
     parts: list[bytes] = []
     at = 0
@@ -155,6 +164,7 @@ def _forms(value: str) -> list[bytes]:
     traced.append(b" ".join(map(_traced_word, words)) if len(words) > 1 else whole)
     encoded = {*encoded_forms(value), *encoded_forms(value.strip())}
     forms = (*printed, *traced, *(it.encode(errors="surrogateescape") for it in encoded))
+    forms += tuple(wrapped_base64_forms(whole.strip()))
     return [whole, *(form for form in forms if len(form) >= CHARACTERS_MIN)]
 
 

@@ -156,9 +156,9 @@ def test_base64_of_a_secret_is_masked_at_every_alignment(user, after, encode):
 
 
 def test_base64_in_wrapped_lines_is_masked():
-    secret = "".join(map(str, range(80)))
-    mask = Mask([secret])
-    assert mask.feed(base64.encodebytes(secret.encode())) + mask.end() == b"***\n***\n***\n"
+    secret = "".join(map(str, range(300)))
+    printed = base64.encodebytes(secret.encode())
+    assert masked([secret], printed).translate(None, b"*=\n") in (b"", printed.rstrip(b"=\n")[-1:])
 
 
 @pytest.mark.parametrize(
@@ -177,3 +177,14 @@ def test_base64_in_wrapped_lines_is_masked():
 def test_percent_and_json_forms_of_a_secret_are_masked(printed):
     mask = Mask([ENCODED])
     assert mask.feed(f"a {printed} b".encode()) + mask.end() == b"a *** b"
+
+
+@pytest.mark.parametrize("columns", [64, 76])
+@pytest.mark.parametrize("length", [12, 40, 200])
+def test_base64_is_masked_wherever_its_lines_break(columns, length):
+    secret = "".join(f"k{it}" for it in range(100))[:length]
+    for before in range(60):
+        text = base64.b64encode(b"\0" * before + secret.encode() + b"\0" * 3)
+        printed = b"\n".join(text[at : at + columns] for at in range(0, len(text), columns))
+        left = masked([secret], printed[:70], printed[70:]).translate(None, b"A=\n")
+        assert len(left.replace(STARS, b"")) <= 2, before
