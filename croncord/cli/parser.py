@@ -265,6 +265,7 @@ def add_connection_options(parser: argparse.ArgumentParser, default: Any = None)
     )
     group.add_argument(
         "--token",
+        type=_token,
         default=default,
         help="API token; default: $CRONCORD_TOKEN, then the file in $CRONCORD_TOKEN_FILE, "
         "then the admin token of the local node",
@@ -329,3 +330,10 @@ def existing_path(text: str) -> Path:
     if not path.exists():
         raise argparse.ArgumentTypeError(f"{text!r} does not exist")
     return path
+
+
+def _token(text: str) -> str:
+    """Reject an unset variable's value, for which the local admin token would stand in."""
+    if not text.strip():
+        raise argparse.ArgumentTypeError("is empty")
+    return text

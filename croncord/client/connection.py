@@ -150,7 +150,9 @@ def _token_from(environment: Mapping[str, str]) -> str:
     if token := environment.get("CRONCORD_TOKEN"):
         return token
     if file := environment.get("CRONCORD_TOKEN_FILE"):
-        return read_key_file(Path(file), "CRONCORD_TOKEN_FILE")
+        if token := read_key_file(Path(file), "CRONCORD_TOKEN_FILE"):
+            return token
+        raise ConfigError(f"CRONCORD_TOKEN_FILE: {file} is empty")
     return ""
 
 
