@@ -1,5 +1,6 @@
 """The components that run jobs on a node, which members and workers share."""
 
+import logging
 import os
 from collections.abc import Callable
 from datetime import datetime
@@ -30,6 +31,8 @@ from croncord.node.shim.kill import boot_id
 from croncord.protocol.ports import ScriptOutputs, SecretStores, Vault
 from croncord.state.cluster.python_shims import PythonShimTargets
 from croncord.state.port import ReplicatedState
+
+log = logging.getLogger(__name__)
 
 
 class Execution(NamedTuple):
@@ -93,6 +96,8 @@ def build_execution(
         label_of(runs), is_service=unit.is_main, may_move=unit.is_main and not unit.fault
     )
     users = JobUsers.of(settings, exposure)
+    if exposure and settings.run_jobs:
+        log.warning("jobs on this node get the cluster's keys: %s", exposure)
     runner = ProcessRunner(
         runs,
         logs,

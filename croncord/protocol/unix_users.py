@@ -37,12 +37,17 @@ NOT_GRANTED: Final = UserFault(
 ROOT_NAMES: Final = ("root", "0")
 
 
+def is_default_user(user: str, job_user: str) -> bool:
+    """Return whether a job's `user` means a host's job user. `croncord` never means root."""
+    return user in ("", job_user) or (user == DEFAULT_JOB_USER and job_user not in ROOT_NAMES)
+
+
 def exposed(exposure: str) -> UserFault:
     """Return the fault of a member whose jobs get the cluster's keys."""
     return UserFault(
         f"{exposure}; a job there gets the cluster's keys, so only an admin may save one",
-        "Ask an admin to save the job, or choose other nodes. The node's owner can start it as "
-        "root, or accept this with the setting trust_editors.",
+        "Ask an admin to save the job, or choose other nodes. The node's owner can run it as "
+        "root with an unprivileged job user, or accept this with the setting trust_editors.",
     )
 
 
@@ -67,7 +72,7 @@ class UnixUsers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Users that recent runs needed and that do not exist."""
 
     def is_default(self, user: str) -> bool:
-        return user in ("", DEFAULT_JOB_USER, self.own)
+        return is_default_user(user, self.own)
 
     def fault(self, user: str, *, needs_own_user: bool = False) -> UserFault | None:
         """Predict why `JobUsers.account` rejects a user. None also if that is unknown."""

@@ -49,7 +49,8 @@ def permission_fields(args: argparse.Namespace, otherwise: str = "viewer") -> di
         limits["run_on"] = args.run_on
     if args.tags or limits:
         role = args.role or (otherwise if args.tags else "operator")
-        return {"grants": [{"role": role, "tags": args.tags, **limits}]}
+        tags = {"tags": args.tags} if args.tags else {}
+        return {"grants": [{"role": role, **tags, **limits}]}
     return {"role": args.role} if args.role else {}
 
 

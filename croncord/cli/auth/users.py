@@ -105,8 +105,13 @@ async def edit_user(client: Transport, args: argparse.Namespace) -> None:
         grant = body["grants"][0]
         if grant["role"] == "operator":  # keep the limits that were not specified
             body["grants"] = [run_limits(known[0]) | grant]
-    if args.role and not args.tags:
-        body["grants"] = []
+    elif (
+        "grants" in body and not args.role and any(it.tags for user in known for it in user.grants)
+    ):
+        message = "this would give access to all jobs: repeat the user's --tag, or add --role"
+        raise Invalid([FieldError("", message)])
+    if args.role:
+        body.setdefault("grants", [])
     if args.password:
         body["password"] = read_password()
     if not body:

@@ -69,7 +69,7 @@ def _author(version: ops.JobVersion) -> str:
 def _print_changes(version: ops.JobVersion, *, is_oldest: bool) -> None:
     echo(f"Version {version.version}, saved {version.updated_at} by {_author(version)}.")
     if not version.diff:
-        echo("This is the oldest stored version." if is_oldest else "Nothing was changed.")
+        echo("This is the oldest stored version." if is_oldest else "No change is visible to you.")
     print_diff(version.diff)
 
 

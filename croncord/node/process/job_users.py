@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 from croncord.clock.identity import OWN_IDENTITY, Identity
-from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.unix_users import (
     NOT_ALLOWED,
@@ -17,7 +16,9 @@ from croncord.protocol.unix_users import (
     NOT_ROOT,
     UserFault,
     exposed,
+    is_default_user,
 )
+from croncord.storage.file_modes import user_name
 
 if TYPE_CHECKING:
     from croncord.config.settings import Settings
@@ -119,8 +120,7 @@ class JobUsers(NamedTuple):
 
     def account(self, user: str, *, needs_own_user: bool = False) -> Account:
         """Return the account of a job that names this user, within the job's rights."""
-        # Anyone may name the default user, so that name must not reach another account.
-        if user in ("", DEFAULT_JOB_USER, self.default):
+        if is_default_user(user, self.default or user_name(os.geteuid())):
             return self._default_account(needs_own_user=needs_own_user)
         account = find_account(user)
         if account.uid == find_account(self.default).uid:

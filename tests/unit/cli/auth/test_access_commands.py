@@ -7,7 +7,9 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
+from croncord.client.connection import find_connection
 from croncord.domain.runs.record import run_id
+from croncord.errors import ConfigError
 from croncord.operations.auth import Creation
 from croncord.state.runs.manual import TriggerRun
 from tests.support.backend.services import ADMIN, PASSWORD
@@ -83,6 +85,8 @@ def test_a_user_s_jobs_run_as_whom_and_where_was_said_until_something_else_is(cr
     assert edit("--tag", "b", "--run-as", "www") == "operator of b, as www, on team=a.\n"
     assert croncord("user", "edit", "zoe", *limits)[0] == 2
     assert edit("--role", "operator") == "operator.\n"
+    assert edit("--run-as", "www") == edit("--role", "operator", "--run-as", "www")
+    assert edit("--run-as", "www") == "operator of all jobs, as www.\n"
 
 
 def test_a_user_changes_their_password(croncord, node, monkeypatch):
@@ -205,3 +209,16 @@ def test_revoking_a_token_lists_what_it_created(croncord, node):
         "API tokens created by this token remain valid: child.",
         "Webhooks and ping URLs created by this token have stopped working: hook (job deploy).",
     ]
+
+
+def test_a_grant_can_name_unix_users_for_all_jobs(croncord):
+    assert croncord("token", "create", "ci", "--run-as", "root", "--run-as", "croncord")[0] == 0
+    assert "operator of all jobs, as root, croncord" in croncord("token", "list")[1]
+
+
+def test_an_empty_token_is_not_replaced_by_the_local_admin_token(croncord, tmp_path):
+    status, _, err = croncord("--token", "", "job", "list")
+    assert (status, "--token: is empty" in err) == (2, True)
+    (tmp_path / "token").touch()
+    with pytest.raises(ConfigError, match="is empty"):
+        find_connection(None, None, {"CRONCORD_TOKEN_FILE": str(tmp_path / "token")})

@@ -56,6 +56,7 @@ def test_a_user_without_a_login_shell_gets_a_plain_one(monkeypatch):
         (JobUsers("root", exposure="it is root"), "", True, "only an admin may save"),
         (JobUsers("root", exposure="it is root"), "root", True, "only an admin may save"),
         (JobUsers("root"), "", True, "root"),
+        (JobUsers("root"), "croncord", False, "does not (exist|allow)"),
     ],
 )
 def test_the_hosts_rules_decide_the_account(monkeypatch, rules, user, needs_own_user, expected):
