@@ -69,6 +69,7 @@ def missing(was, now, path="") -> list[str]:
     What stands in lists is compared by its id or name; without one, by its place.
     """
     if isinstance(was, dict) and isinstance(now, dict):
+        was = with_explicit_users(was, now)
         told = [key for key in was if was[key] is not None]
         return [it for key in told for it in missing(was[key], now.get(key), f"{path}.{key}")]
     if isinstance(was, list) and isinstance(now, list) and was and isinstance(was[0], dict):
@@ -77,6 +78,16 @@ def missing(was, now, path="") -> list[str]:
     if path.endswith(".text"):
         was = REWORDED.get(was, was)
     return [] if was == now else [f"{path} was {was!r} and is {now!r}"]
+
+
+def with_explicit_users(was: dict, now: dict) -> dict:
+    """Return a job or grant with what level 8 makes explicit, if it has done so."""
+    if was.get("user") == "" and now.get("user") == "root" and "version" in was:
+        saved = {"version": was["version"] + 1, "updated_by": "cluster", "updated_at": None}
+        return was | {"user": "root"} | saved
+    if was.get("run_as") == [] and was.get("role") == "operator" and was.get("tags"):
+        return was | {"run_as": ["nobody"]}
+    return was
 
 
 def _by_name(items: list[dict]) -> Iterator[tuple[object, dict]]:

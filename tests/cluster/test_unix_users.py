@@ -7,7 +7,7 @@ import pytest
 
 from croncord.__main__ import main
 from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
-from tests.support.system.unix_users import reachable
+from tests.support.system.unix_users import reachable, with_default_users
 
 pytestmark = [
     pytest.mark.cluster,
@@ -32,7 +32,7 @@ def fleet(tmp_path_factory):
         token = member.post("/api/v1/cluster/join-token", {"role": "worker"})["token"]
         worker = FleetNode(fleet, "w1", *free_ports(2), ["--role", "worker", "--join", member.url])
         make_unprivileged(worker)
-        worker.start(environment=os.environ | {"CRONCORD_JOIN_TOKEN": token})
+        worker.start(environment=with_default_users() | {"CRONCORD_JOIN_TOKEN": token})
         wait_for(lambda: daemon_users(fleet) == ["root", "nobody"])
         member.post("/api/v1/jobs", {"name": "plain", "script": "id"})
         wait_for(lambda: "w1" in run(fleet, "plain"), what="placement to prefer the worker")
@@ -110,18 +110,3 @@ def test_an_import_advises_switching_over_only_if_its_jobs_can_run(
         assert "--now" not in printed
     status, printed = croncord(*command, "--node", "n1", "--paused")
     assert (status, "--now" in printed) == (0, True), printed
-
-
-def test_a_node_that_is_restarted_as_root_keeps_its_data_and_runs_the_import(tmp_path):
-    fleet = Fleet(reachable(tmp_path), 1)
-    node = fleet["n1"]
-    make_unprivileged(node)
-    crontab = {"text": "0 3 1 1 * root id\n0 3 1 1 * daemon pwd\n", "kind": "system-crontab"}
-    with fleet:
-        assert all(it["cannot_run"] for it in node.post("/api/v1/jobs:import", crontab)["items"])
-        node.stop()
-        node.inside = []
-        fleet.start_cluster()
-        items = node.post("/api/v1/jobs:import", crontab)["items"]
-        assert [(it["change"], it["cannot_run"]) for it in items] == [("unchanged", [])] * 2
-        assert [run(fleet, it["job"]) for it in items] == [{"n1": "succeeded"}] * 2

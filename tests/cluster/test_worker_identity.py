@@ -1,7 +1,6 @@
 """What a compromised or cloned worker can do, with real processes under TLS."""
 
 import asyncio
-import base64
 import http.client
 import inspect
 import re
@@ -92,8 +91,8 @@ def stolen(fleet):
     fleet.nodes[0].change("PUT", "/api/v1/secrets/DB", {"value": "only-for-a"})
     worker = fleet.worker("stolen", "--label", "team=a")
     on_it = {"target": {"nodes": ["stolen"]}, "secrets": ["DB"]}
-    _, log = fleet.run("dump", 'printf %s "$DB" | base64', **on_it)
-    assert base64.b64decode(log) == b"only-for-a"
+    _, log = fleet.run("dump", 'printf %s "$DB" | tr a-z A-Z', **on_it)
+    assert log == "ONLY-FOR-A"
     assert worker.stop() == 0
     return worker
 

@@ -104,6 +104,8 @@ class FleetNode:
         if self.release is not None:
             place = self.release.source
             environment = self.release.environment(environment)
+        if any(str(it).startswith("--reuid") for it in self.inside):  # it cannot run jobs as root
+            environment = {**(environment or os.environ), "CRONCORD_JOB_USER": ""}
         with self.log.open("ab") as log:
             options = {"stdout": log, "stderr": log, "env": environment, "cwd": place}
             if self.inside:

@@ -30,6 +30,7 @@ NODE = """
     from croncord.state.jobs import PutJob
     from croncord.state.runs.manual import TriggerRun
     from tests.support.backend.solo_replica import SoloReplica
+    from tests.support.system.unix_users import ANY_USER
     from tests.support.waiting import HANG_SECONDS, eventually
 
     SCRIPT = '''

@@ -100,7 +100,7 @@ async def test_a_dependency_prevents_the_whole_bulk_deletion(backend, page_clien
 @pytest.mark.parametrize(
     ("user", "promise"),
     [
-        ("app", "The deletion can be undone for 30 days."),
+        ("", "The deletion can be undone for 30 days."),
         ("root", "An admin can undo the deletion"),
     ],
 )

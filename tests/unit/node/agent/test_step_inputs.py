@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import getpass
 import itertools
-import re
 from datetime import timedelta
 
 import msgspec
@@ -22,6 +21,7 @@ from croncord.errors import NotFound
 from croncord.node.agent import inputs
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.result_queue import ResultQueue
+from croncord.node.process.job_users import JobUsers
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.service.auth.rbac import Caller
@@ -37,6 +37,7 @@ from croncord.state.secrets import PutSecret
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.backend.volatile_journal import VolatileJournal
 from tests.support.waiting import eventually
+from tests.unit.node import conftest
 
 pytestmark = pytest.mark.heavy
 
@@ -159,13 +160,16 @@ async def site(bench, level):
     await it.replica.stop()
 
 
-@pytest.mark.parametrize("user", ["root", getpass.getuser()], ids=["root", "daemon"])
-async def test_job_that_needs_its_own_user_does_not_start_as_root_or_the_daemon(site, user):
+@pytest.fixture
+def exposed(monkeypatch):
+    monkeypatch.setattr(conftest, "ANY_USER", JobUsers(exposure="it is the node's user"))
+
+
+@pytest.mark.parametrize("user", ["", getpass.getuser()], ids=["default", "named"])
+async def test_job_that_needs_its_own_user_does_not_start_on_an_exposed_node(exposed, site, user):
     spec = JobSpec(name="grab", script="true", user=user)
     await site.propose(PutJob, job_id="grab", spec=spec, next_due=None, needs_own_user=True)
-    assert re.search(
-        "is root or the daemon|not running as root", site.refusal(await site.run("grab"))
-    )
+    assert "only an admin may save one" in site.refusal(await site.run("grab"))
 
 
 async def test_outputs_with_secrets_arrive_unchanged_and_stay_masked_along_the_workflow(site):

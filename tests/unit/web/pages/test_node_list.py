@@ -128,6 +128,7 @@ async def test_a_row_names_only_running_jobs_that_the_reader_can_see(page_client
     page = await page_client.text("/nodes")
     assert "shop" in page
     assert "payroll" in page
+    await backend.add_user("another-admin", "admin")
     await page_client.post("/settings/users/the-admin", grants="operator: shop")
     page = await page_client.text("/nodes")
     assert "shop" in page

@@ -47,7 +47,7 @@ async def test_form_has_variables_only_for_an_editor(page_client):
         ADMIN, UserUpdate(name="the-viewer", body={"grants": grants})
     )
     await page_client.backend.job(
-        "report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"]
+        "report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"], user="deploy"
     )
     page = await page_client.text("/jobs/report/run")
     assert 'name="environment.' not in page
