@@ -58,7 +58,10 @@ def choose_user(data_dir: Path, given: Mapping[str, Any], config_file: Path | No
             return
         user = user._replace(groups=tuple({*user.groups, *service_groups()}))
         files = NodeFiles(data_dir, given, config_file, user)
-        if files.is_closed() or _ran_as_root(files, given):
+        if files.is_closed():
+            files.take()
+        elif _ran_as_root(files, given):
+            files.close()
             files.take()
         else:
             _become(files)

@@ -20,6 +20,7 @@ from croncord.config.data_files import (
     JOB_HOME_RECORD,
     RUNS,
     TAKING,
+    UNIX_USERS,
     is_node_file,
 )
 from croncord.daemon.setup.ownership import user_with_id
@@ -31,6 +32,7 @@ from croncord.daemon.unix_users import (
     close_data_dir,
     has_other_purpose,
     store_user_defaults,
+    user_defaults,
 )
 from croncord.node.process.cgroup_root import SUBGROUP, is_delegated
 from croncord.node.process.job_users import Account, account_of, can_change
@@ -106,8 +108,10 @@ class NodeFiles:
         return ""
 
     def close(self) -> None:
-        """Close the data directory, which makes the next start take the rest."""
+        """Close the data directory and make the user its job user. The next start takes the rest."""
         close_data_dir(self._data_dir, self.user.gid)
+        _delete(self._data_dir / UNIX_USERS)
+        store_user_defaults(self._data_dir, self._defaults())
 
     def is_closed(self) -> bool:
         status = self._data_dir.stat()
@@ -118,25 +122,31 @@ class NodeFiles:
         return any(it.lstat().st_uid == 0 for it in paths)
 
     def take(self) -> None:
-        """Can be repeated: the user owns `TAKING` until the end, so the next start comes here."""
-        self.close()
+        """Take what is not root's in the closed directory, even a single file that was copied there.
+
+        Can be repeated: the user owns `TAKING` until the end, so the next start comes here.
+        """
+        store_user_defaults(self._data_dir, user_defaults(self._data_dir))  # before owners change
         mark = self._data_dir / TAKING
+        runs = self._data_dir / RUNS
+        has_users_runs = os.path.lexists(mark) or (runs.exists() and runs.stat().st_uid != 0)
         _delete(mark)
         write_private(mark, b"", owner=(self.user.uid, self.user.gid))
         give_cgroups(0, 0)
         for path in list(self._data_dir.iterdir()):
             if is_node_file(path.name) and path.is_symlink():
                 self._pin_link(path)
-        self._take_runs()
+        if has_users_runs:
+            self._take_runs()
         for path in self._named:
             self._take_named(path)
         _delete(self._data_dir / _GIT_CACHE)  # its configuration can name programs
-        for path in sorted({*self._trees()} - {mark, self._data_dir / RUNS}):
-            self._take_tree(path.resolve())
+        for path in sorted({*self._trees()} - {mark, runs}):
+            if not can_change(self.user, path.parent):  # which can hold for `backup_dir`
+                self._take_tree(path.resolve())
         self._take_home_record()
-        store_user_defaults(self._data_dir, self._defaults())
         mark.unlink()
-        log.info("took the node's files from %s, who now only runs its jobs", self.user.name)
+        log.info("took the node's files from %s", self.user.name)
 
     def _defaults(self) -> UserDefaults:
         has_commands = any(map(self._given.get, ("secret_command", "notify_command")))

@@ -105,6 +105,10 @@ class Host:
         return self.output("probe")
 
 
+def has_taken_files(node):
+    return "took the node's files" in node.log.read_text()
+
+
 @pytest.fixture
 def host():
     with tempfile.TemporaryDirectory() as directory:  # pytest keeps its own directory closed
@@ -196,7 +200,7 @@ def test_a_node_takes_its_files_from_its_former_user_once_no_rollback_is_possibl
     )
     assert host.output("plant") == "done"
     host.release_level()
-    wait_for((host.data_dir / "unix-users.json").exists)
+    wait_for(lambda: has_taken_files(host.node))
     host.fleet.wait_ready()
 
     assert host.probe(token, list(host.data_dir.glob("runs/*.1"))) == "croncord"
@@ -234,8 +238,7 @@ def test_members_and_a_worker_take_their_files(host):
             node.start(environment=with_default_users())
             if node is not worker:
                 wait_for(node.is_ready)
-        records = [it.data_dir / "unix-users.json" for it in nodes]
-        wait_for(lambda: all(it.exists() for it in records))
+        wait_for(lambda: all(map(has_taken_files, nodes)))
         wait_for(fleet["n2"].is_ready)
         keys = [directory / "secret", directory / "n1/admin.token", directory / "w1/worker.key"]
         assert all(it.exists() for it in keys)

@@ -42,12 +42,17 @@ def give(top, user):
         os.lchown(path, user.uid, user.gid)
 
 
+def take(files):
+    files.close()
+    files.take()
+
+
 def owners(data):
     return {str(it.relative_to(data)) for it in data.rglob("*") if it.lstat().st_uid != 0}
 
 
 def test_the_user_keeps_only_the_home_of_jobs(data, user):
-    NodeFiles(data, {}, None, user).take()
+    take(NodeFiles(data, {}, None, user))
     assert owners(data) == {"job-home", "job-home/notes"}
     assert find_former_user(data) is None
 
@@ -56,7 +61,7 @@ def test_an_interrupted_start_continues(data, user, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(NodeFiles, "_take_home_record", lambda _: os.stat(data / "missing"))  # noqa: PTH116
         with pytest.raises(FileNotFoundError):
-            NodeFiles(data, {}, None, user).take()
+            take(NodeFiles(data, {}, None, user))
     former_user.choose_user(data, {}, None)
     assert json.loads((data / "unix-users.json").read_text())["job_user"] == "nobody"
 
@@ -66,7 +71,7 @@ def test_a_launch_spec_names_only_its_own_directory(data, user, victim, text):
     order = data / "runs/a.1/order"
     if text:
         order.write_text(text.replace("VICTIM", str(victim)))
-    NodeFiles(data, {}, None, user).take()
+    take(NodeFiles(data, {}, None, user))
     assert order.stat().st_uid == 0, "a job could add it later"
     remove_directory(order.parent)
     assert (victim / "file").exists()
@@ -80,7 +85,7 @@ def test_a_link_stays_only_if_it_leads_to_a_directory_of_the_user(data, user, vi
     (data / "logs").symlink_to(moved)
     for path in (moved, data / "job-home", data / "logs"):
         os.lchown(path, user.uid, user.gid)
-    NodeFiles(data, {}, None, user).take()
+    take(NodeFiles(data, {}, None, user))
     assert not os.path.lexists(data / "job-home")
     assert ((data / "logs").resolve(), moved.stat().st_uid) == (moved, 0)
 
@@ -90,7 +95,7 @@ def test_key_files_and_the_configuration_are_closed(data, user, tmp_path):
     for path, owner, mode in ((key, user.uid, 0o600), (config, 0, 0o640)):
         path.touch(mode)
         os.chown(path, owner, user.gid)
-    NodeFiles(data, {"secret_file": str(key)}, config, user).take()
+    take(NodeFiles(data, {"secret_file": str(key)}, config, user))
     assert {(it.stat().st_uid, it.stat().st_gid) for it in (key, config)} == {(0, 0)}
 
 
@@ -111,3 +116,13 @@ def test_a_directory_that_the_user_can_replace_is_an_obstacle(data, user):
     assert NodeFiles(data, {}, None, user).obstacle() == ""
     os.chown(data.parent, user.uid, user.gid)
     assert "nobody can replace" in NodeFiles(data, {}, None, user).obstacle()
+
+
+def test_a_file_that_was_copied_there_changes_no_user(data, user):
+    take(NodeFiles(data, {}, None, user))
+    (data / "cluster-ca.pem").touch()
+    os.chown(data / "cluster-ca.pem", pwd.getpwnam("daemon").pw_uid, 0)
+    former_user.choose_user(data, {}, None)
+    assert owners(data) == {"job-home", "job-home/notes"}
+    assert json.loads((data / "unix-users.json").read_text())["job_user"] == "nobody"
+    assert (data / "runs/a.1").stat().st_gid == user.gid
