@@ -103,7 +103,8 @@ def test_every_started_run_succeeded_once(member):
 
     def finished():
         runs = member.json("run list --job tick --limit 500")
-        return all(it["state"] in ENDED for it in runs if it["started_at"]) and runs
+        # A run that was prepared before the pause has no start time yet, and still starts.
+        return all(it["state"] in (*ENDED, "pending") for it in runs) and runs
 
     runs = [it for it in wait_for(finished, 60, "the last run") if it["started_at"]]
     assert {it["state"] for it in runs} == {"succeeded"}
