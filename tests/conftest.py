@@ -45,6 +45,15 @@ settings.register_profile(
 settings.load_profile("patient")
 
 
+@pytest.fixture(autouse=True)
+def _keep_umask():
+    """Undo the change of a test that runs `serve` in this process."""
+    before = os.umask(0o022)
+    os.umask(before)
+    yield
+    os.umask(before)
+
+
 def pytest_addoption(parser):
     parser.addoption(
         "--rewrite",

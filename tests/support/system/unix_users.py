@@ -47,6 +47,7 @@ def host_with_job_user(directory: Path, home: Path) -> list[str]:
         lines = Path("/etc", name).read_text().splitlines(keepends=True)
         others = (it for it in lines if not it.startswith("croncord:"))
         (directory / name).write_text("".join((*others, entry)))
+        (directory / name).chmod(0o644)
         steps.append(["mount", "--bind", directory / name, f"/etc/{name}"])
     needed = [Path(sys.base_prefix).resolve(), ROOT.resolve()]
     closed = {it for path in needed for it in path.parents if not it.stat().st_mode & 0o001}
