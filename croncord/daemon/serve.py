@@ -12,8 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 from croncord.cli.errors import report
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, choose_common_options, size
@@ -28,7 +26,7 @@ from croncord.daemon.restart import restart
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.ownership import checked_place_of
-from croncord.daemon.unix_users import set_up_unix_users
+from croncord.daemon.unix_users import set_up_unix_users, with_own_user
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
 from croncord.node.host.systemd import START_WAIT_SECONDS, MountWait
@@ -188,8 +186,7 @@ def _prepare_unix_users(args: argparse.Namespace) -> Settings:
     if not former_user.is_former_user():
         return set_up_unix_users(read_settings(args))
     args.data_dir = str(data_dir)  # its default depends on the user
-    settings = read_settings(args)
-    return msgspec.structs.replace(settings, job_user="", allow_other_users=False, helper_user="")
+    return with_own_user(read_settings(args))
 
 
 def _wait_for_mounts() -> None:

@@ -5,7 +5,6 @@ The defaults are in a file. A node that lacks it, and has run as root, is from b
 
 import logging
 import os
-import pwd
 import stat
 import subprocess
 from collections.abc import Iterator
@@ -16,7 +15,7 @@ import msgspec
 
 from croncord.config.data_files import RUNS, UNIX_USERS
 from croncord.config.settings import Settings
-from croncord.daemon.setup.ownership import check_writable
+from croncord.daemon.setup.ownership import check_writable, find_user
 from croncord.domain.auth.credentials import DEFAULT_JOB_USER
 from croncord.errors import ConfigError, StartBlocked
 from croncord.node.host.user_probe import may_switch_users
@@ -86,9 +85,7 @@ def with_unix_users(settings: Settings) -> Settings:
     """Apply the defaults, and change nothing on the host. Raises ConfigError."""
     if not may_switch_users():
         _check_own_user(settings)
-        return msgspec.structs.replace(
-            settings, job_user="", allow_other_users=False, helper_user=""
-        )
+        return with_own_user(settings)
     defaults = user_defaults(settings.data_dir)
     allows_others = settings.allow_other_users
     return msgspec.structs.replace(
@@ -97,6 +94,11 @@ def with_unix_users(settings: Settings) -> Settings:
         allow_other_users=defaults.allow_other_users if allows_others is None else allows_others,
         helper_user=settings.helper_user or defaults.helper_user,
     )
+
+
+def with_own_user(settings: Settings) -> Settings:
+    """Return the settings of a node that runs everything as its own user."""
+    return msgspec.structs.replace(settings, job_user="", allow_other_users=False, helper_user="")
 
 
 def _check_own_user(settings: Settings) -> None:
@@ -170,7 +172,7 @@ def _job_account(settings: Settings) -> Account:
 
 def create_job_user(name: str) -> None:
     """Create a system user with a home directory, unless it exists. Raises ConfigError."""
-    if _exists(name):
+    if find_user(name):
         return
     home = JOB_USERS_HOME if name == DEFAULT_JOB_USER else Path("/var/lib", name)
     options = ["--system", "--user-group", "--shell", "/usr/sbin/nologin"]
@@ -181,20 +183,12 @@ def create_job_user(name: str) -> None:
         failure = done.stderr.strip()
     except OSError as error:
         failure = f"{command[0]}: {os_error_text(error)}"
-    if not _exists(name):  # another node of this host may have created it
+    if not find_user(name):  # another node of this host may have created it
         raise ConfigError(
             f"cannot create the user {name}, as whom jobs run: {failure}",
             hint="Create that user yourself, or name an existing one with --job-user.",
         )
     log.info("created the user %s for jobs, with the home directory %s", name, home)
-
-
-def _exists(name: str) -> bool:
-    try:
-        pwd.getpwnam(name)
-    except KeyError:
-        return False
-    return True
 
 
 def exposure(settings: Settings) -> str:
