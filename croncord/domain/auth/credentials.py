@@ -61,7 +61,8 @@ class Grant(Value, frozen=True, kw_only=True):
         return text
 
 
-Grants = Annotated[tuple[Grant, ...], msgspec.Meta(max_length=50)]
+GRANTS_MAX: Final = 50
+Grants = Annotated[tuple[Grant, ...], msgspec.Meta(max_length=GRANTS_MAX)]
 SCOPES_MAX: Final = 4
 Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=SCOPES_MAX)]
 

@@ -44,6 +44,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.auth.accounts import is_at_level_7
 from croncord.state.auth.sessions import EndSession, PutLink, UseLink
 from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser
+from croncord.state.cluster.job_users import provider_grants
 from croncord.text.timestamps import iso_utc
 
 LINK_SECONDS = 15 * 60
@@ -253,8 +254,10 @@ class AccessService:
         The first sign-in creates the user, and each sign-in updates the permissions from the
         provider. Raises Conflict if another user has the name, and Invalid for an invalid name.
         """
-        user = self._state_client.state.user_with(person.account)
-        if user is None or (user.role, user.grants) != (person.role, person.grants):
+        state = self._state_client.state
+        user = state.user_with(person.account)
+        grants = provider_grants(state, person.grants)
+        if user is None or (user.role, user.grants) != (person.role, grants):
             named = () if user else look_alike_errors(person.name)
             if errors := [*name_errors(person.name), *named]:
                 raise Invalid(errors)

@@ -9,6 +9,7 @@ from croncord.domain.model import Name
 from croncord.state.audit import permissions_text
 from croncord.state.auth.accounts import tokens_of
 from croncord.state.auth.tokens import drop_tokens, update_tokens_of
+from croncord.state.cluster.job_users import provider_grants
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -77,7 +78,8 @@ class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
                 created_at=self.at,
                 account=self.account,
             )
-        return _put_user(state, msgspec.structs.replace(user, role=self.role, grants=self.grants))
+        grants = provider_grants(state, self.grants)
+        return _put_user(state, msgspec.structs.replace(user, role=self.role, grants=grants))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         user = outcome.value

@@ -4,24 +4,34 @@
 Below level 8, a job without `user` is root where the node is root, and most grants allow any user.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.auth.credentials import DEFAULT_JOB_USER, RUN_AS_MAX, Grant
+from croncord.domain.auth.credentials import DEFAULT_JOB_USER, GRANTS_MAX, RUN_AS_MAX, Grant
 from croncord.domain.feature_level import OLDEST_LEVEL, Rule
 from croncord.domain.jobs.eligibility import may_run
-from croncord.domain.model import Job
+from croncord.domain.model import Job, Value
 from croncord.domain.node_model import Node
 from croncord.state.sources.managed_jobs import records_of
 from croncord.state.sources.table import SOURCES
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, FeatureTable
 
 _ROOT: Final = "root"
 _NOBODY: Final = "nobody"
 _ACTOR: Final = "cluster"
+
+
+class TagUsers(Value, frozen=True, kw_only=True):
+    """The users that a rule of `oidc_group` for one tag allowed when the level rose."""
+
+    run_as: tuple[str, ...] = ()
+
+
+SSO_TAGS: Final = FeatureTable("sso_tags", TagUsers)
+"""The rules are settings, and cannot be migrated. This has the tags that they could have named."""
 
 
 def launch_level(state: ClusterState, name: str) -> int:
@@ -55,6 +65,7 @@ def make_users_explicit(state: ClusterState, at: datetime) -> None:
     for job_id, deleted in list(state.deleted_jobs.items()):
         if (kept := _as_root(state, deleted.job, roots)) is not None:
             state.deleted_jobs[job_id] = replace(deleted, job=kept)
+    _record_sso_tags(state)
     for name, user in list(state.users.items()):
         state.users[name] = replace(user, grants=_with_run_as(state, user.grants))
     for key, token in list(state.tokens.items()):
@@ -110,6 +121,38 @@ def _had_nodes_user(job: Job) -> bool:
     return not spec.container.image or spec.container.reaches_host
 
 
+def _record_sso_tags(state: ClusterState) -> None:
+    users = [it for it in state.users.values() if it.account]
+    if not users:
+        return
+    by_tag: dict[str, set[str]] = {
+        tag: set() for user in users for grant in user.grants for tag in grant.tags
+    }
+    for job in state.jobs.values():
+        for tag in job.spec.tags:
+            by_tag.setdefault(tag, set()).add(job.spec.user)
+    of_nodes = _users_of_nodes(state)
+    for tag, names in sorted(by_tag.items()):
+        SSO_TAGS.of(state)[tag] = TagUsers(run_as=_listed(names - of_nodes))
+
+
+def provider_grants(state: ClusterState, grants: tuple[Grant, ...]) -> tuple[Grant, ...]:
+    """Return the grants of an SSO sign-in, as they would have been migrated."""
+    return tuple(part for grant in grants for part in _split_by_age(state, grant))[:GRANTS_MAX]
+
+
+def _split_by_age(state: ClusterState, grant: Grant) -> Iterator[Grant]:
+    known = SSO_TAGS.of(state)
+    old = tuple(tag for tag in grant.tags if tag in known)
+    if grant.role != "operator" or grant.run_as or not old:
+        yield grant
+        return
+    users = {user for tag in old for user in known[tag].run_as}
+    yield replace(grant, tags=old, run_as=_listed(users or {_NOBODY}))
+    if new := tuple(tag for tag in grant.tags if tag not in known):
+        yield replace(grant, tags=new)
+
+
 def _with_run_as(state: ClusterState, grants: tuple[Grant, ...]) -> tuple[Grant, ...]:
     return tuple(_naming_its_users(state, grant) for grant in grants)
 
@@ -118,9 +161,8 @@ def _naming_its_users(state: ClusterState, grant: Grant) -> Grant:
     """Without `run_as`, a restricted grant allowed all users but the one that it would now get."""
     if grant.role != "operator" or grant.run_as or not (grant.tags or grant.run_on):
         return grant
-    of_nodes = {"", _ROOT, DEFAULT_JOB_USER, *(it.service_user for it in state.nodes.values())}
     covered = (job for job in state.jobs.values() if grant.covers(job.spec.tags))
-    users = _users_of(covered) - of_nodes
+    users = _users_of(covered) - _users_of_nodes(state)
     return replace(grant, run_as=_listed(users or {_NOBODY}))
 
 
@@ -134,6 +176,10 @@ def _give_sources_run_as(state: ClusterState) -> None:
         if run_as != source.spec.run_as:
             spec = replace(source.spec, run_as=run_as)
             sources[name] = replace(source, spec=spec, revision=source.revision + 1)
+
+
+def _users_of_nodes(state: ClusterState) -> set[str]:
+    return {"", _ROOT, DEFAULT_JOB_USER, *(it.service_user for it in state.nodes.values())}
 
 
 def _users_of(jobs: Iterable[Job]) -> set[str]:

@@ -2,12 +2,12 @@
 
 import pytest
 
-from croncord.domain.auth.credentials import Grant, User
+from croncord.domain.auth.credentials import Account, Grant, User
 from croncord.domain.auth.user_rights import UserRight, user_right
 from croncord.domain.feature_level import LEVEL, OLDEST_LEVEL
 from croncord.domain.model import Container, Target
 from croncord.domain.source_model import ManagedJob, Source, SourceSpec
-from croncord.state.auth.users import PutUser
+from croncord.state.auth.users import AdmitUser, PutUser
 from croncord.state.cluster.feature_level import EnterLevel, RaiseLevel
 from croncord.state.cluster.job_users import launch_level, user_on
 from croncord.state.cluster.nodes import PutNode
@@ -99,6 +99,30 @@ def test_a_restricted_grant_gets_the_users_of_its_jobs_and_never_the_job_user(cl
     cluster.do(PutUser, user=user)
     cluster.do(RaiseLevel, level=LEVEL)
     assert [it.run_as for it in cluster.state.users["eve"].grants] == [("deploy",), ("nobody",)]
+
+
+def sign_in(cluster, name, *tags, run_as=()):
+    account = Account(issuer="https://sso.example.com", subject=name)
+    grants = (Grant(role="operator", tags=tags, run_as=run_as),)
+    cluster.do(AdmitUser, name=name, account=account, role="viewer", grants=grants)
+    return [(it.tags, it.run_as) for it in cluster.state.users[name].grants]
+
+
+def test_a_rule_of_single_sign_on_does_not_gain_the_job_user(cluster):
+    cluster.job("a", tags=("a",), user="deploy")
+    cluster.job("b", tags=("b",), user="croncord")
+    assert sign_in(cluster, "eve", "a", "unused") == [(("a", "unused"), ())]
+    cluster.do(RaiseLevel, level=LEVEL)
+    cluster.job("later", tags=("a",), user="postgres")
+    assert sign_in(cluster, "eve", "a", "unused") == [(("a", "unused"), ("deploy",))]
+    assert sign_in(cluster, "bob", "b", "new") == [(("b",), ("nobody",)), (("new",), ())]
+    assert sign_in(cluster, "bob", "b", run_as=("croncord",)) == [(("b",), ("croncord",))]
+
+
+def test_single_sign_on_that_begins_after_the_upgrade_allows_the_job_user(cluster):
+    cluster.job("a", tags=("a",))
+    cluster.do(RaiseLevel, level=LEVEL)
+    assert sign_in(cluster, "eve", "a") == [(("a",), ())]
 
 
 def test_a_source_can_still_sync_its_jobs(cluster):
