@@ -150,7 +150,11 @@ def test_only_admins_put_jobs_on_a_member_of_an_ordinary_user(host):
     host.start(as_job_user=True, CRONCORD_TRUST_EDITORS="true")
     assert host.save("mine", WHO, token).status == 201
     assert host.output("mine").startswith("croncord ")
+    host.node.post("/api/v1/nodes/n1/drain")
+    waiting = host.node.call("POST", "/api/v1/jobs/admins/run", body, **token).json()
     host.start(as_job_user=True)
+    host.node.post("/api/v1/nodes/n1/undrain")
+    assert "gets the cluster's keys" in host.fleet.wait_run(waiting["id"])["error"]
     assert "only an admin may save one" in host.output("mine")
 
 

@@ -1,8 +1,9 @@
 """Environment variables that make shells, interpreters, loaders or tools run other code."""
 
+from collections.abc import Iterable
 from typing import Final
 
-from croncord.domain.model import Parameter
+from croncord.domain.model import JobSpec, Parameter
 
 _NAMES: Final = frozenset(
     name
@@ -49,3 +50,14 @@ def accepts_code(parameter: Parameter) -> bool:
     """Return whether a parameter sets such a variable and does not restrict its values."""
     is_free = parameter.kind in ("text", "secret", "file") and not parameter.pattern
     return is_free and can_run_code(parameter.name)
+
+
+def editors_variables(spec: JobSpec, values: Iterable[tuple[str, object]]) -> set[str]:
+    """Return the names of those of a run's values that only an editor of the job may set.
+
+    A value that the job has anyway changes nothing.
+    """
+    allowed = {it.name for it in spec.parameters if not accepts_code(it)}
+    presets = {name: [value] for name, value in spec.environment.items()}
+    presets |= {it.name: [it.default_value, *it.by_schedule.values()] for it in spec.parameters}
+    return {name for name, it in values if name not in allowed and it not in presets.get(name, ())}

@@ -245,6 +245,8 @@ class Inherited(Value, frozen=True, kw_only=True):
     """None if only the cluster itself caused the workflow run, for example by a schedule."""
     follows_work: bool = False
     """Whether an earlier step did work or failed, so that `always` steps have to clean up."""
+    is_from_operator: Annotated[bool, since(8)] = False
+    """Whether its values come from someone who must not get a node's privileges."""
 
     @property
     def is_backfill(self) -> bool:

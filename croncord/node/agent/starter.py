@@ -14,7 +14,9 @@ from croncord.clock import Clock
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.credentials import credentials_in_job, credentials_in_run
 from croncord.domain.jobs.imported_lines import crontab_line
+from croncord.domain.jobs.unsafe_variables import editors_variables
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.repository_webhook import EVENT_VARIABLES
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -258,6 +260,17 @@ def _credentials(run: Run, spec: JobSpec, inputs: Inputs) -> tuple[Credential, .
     return tuple(dict.fromkeys(it for it in found if it.is_searched))
 
 
+def _has_operators_code(run: Run, spec: JobSpec) -> bool:
+    """Whether the run's values are as good as a script that an operator has saved."""
+    if not run.inherited.is_from_operator:
+        return False
+    if spec.user == "root":  # the service lets no operator set these, whatever the nodes report
+        return False
+    private = [*(it.name for it in run.secrets), *(run.given.names if run.given else ())]
+    values = [*run.environment.items(), *((name, None) for name in private)]
+    return bool(editors_variables(spec, values).difference(EVENT_VARIABLES))
+
+
 def launch_request(level: int, run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
     """`level` comes from `launch_level`."""
     spec = job.spec
@@ -280,7 +293,7 @@ def launch_request(level: int, run: Run, job: Job, node: str, inputs: Inputs) ->
         working_directory=spec.working_directory,
         user=user,
         is_user_implied=job.rights.kept_root if user else level < Rule.JOB_USERS.level,
-        needs_own_user=job.rights.needs_own_user,
+        needs_own_user=job.rights.needs_own_user or _has_operators_code(run, spec),
         timeout_seconds=spec.timeout_seconds,
         kill_grace_seconds=spec.kill_grace_seconds,
         log_bytes=min(spec.limits.log_bytes, spec.retention.bytes or spec.limits.log_bytes),

@@ -7,7 +7,7 @@ could not save the job's script therefore sets only the job's parameters.
 from collections.abc import Iterable, Iterator, Mapping
 
 from croncord.domain.auth.user_rights import UserRight
-from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
+from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code, editors_variables
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.repository_webhook import EVENT_VARIABLES
 from croncord.domain.runs.record import Run
@@ -23,7 +23,7 @@ def may_set_variables(cluster: StateClient, caller: Caller, spec: JobSpec) -> bo
     """Whether the caller may give a run variables that are not parameters of the job."""
     if not caller.is_granted_user(spec) or denied_reservation(cluster.state, caller, spec):
         return False
-    # An admin's job runs on exposed nodes too.
+    # An exposed node would refuse the run.
     return caller.user_right(spec) is UserRight.PRIVILEGED or not exposed_nodes(cluster, spec)
 
 
@@ -36,7 +36,7 @@ def require_variables(
 ) -> None:
     """Raise Forbidden for variables and parameters that only an editor of the job may set.
 
-    `parameters` hold values or files. A value that the job has anyway changes nothing, and passes.
+    `parameters` hold values or files.
     """
     spec = job.spec
     declared = {parameter.name for parameter in spec.parameters}
@@ -45,12 +45,7 @@ def require_variables(
     values = [*environment.items(), *(item for item in given if item[0] in declared)]
     if not values or may_set_variables(cluster, caller, spec):
         return
-    allowed = {it.name for it in spec.parameters if not accepts_code(it)}
-    presets = {name: [value] for name, value in spec.environment.items()}
-    presets |= {it.name: [it.default_value, *it.by_schedule.values()] for it in spec.parameters}
-    denied = {
-        name for name, it in values if name not in allowed and it not in presets.get(name, ())
-    }
+    denied = editors_variables(spec, values)
     if code := [name for name in denied if can_run_code(name)]:
         raise Forbidden(
             f"cannot set {join_names(code)}: such a variable can run other code, and {caller.name} "

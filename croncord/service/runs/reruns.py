@@ -417,7 +417,7 @@ def _node_is_gone(state: ClusterState, run: Run) -> Conflict:
 
 def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
     """Return what a repetition passes on: what the earlier run did, with the values that changed."""
-    before = msgspec.structs.replace(run.inherited, request=None)
+    before = msgspec.structs.replace(run.inherited, request=None, is_from_operator=False)
     known = run.environment
     if before == NOTHING_INHERITED and not run.upstream and run.job_id in state.jobs:
         # A stored record can lack them, as when the job had no downstream jobs yet.

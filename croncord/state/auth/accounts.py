@@ -4,7 +4,7 @@
 from datetime import datetime
 
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
-from croncord.domain.auth.credentials import Token, User
+from croncord.domain.auth.credentials import ANY_USER, Token, User
 from croncord.domain.auth.user_rights import may_run_code, user_right
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobSpec
@@ -92,6 +92,16 @@ def lost_permission(
 def is_at_level_7(state: ClusterState) -> bool:
     """Return the argument of that name for `user_right`."""
     return not state.has(Rule.JOB_USERS)
+
+
+def is_privileged(state: ClusterState, name: str) -> bool:
+    """Whether a user or token is an admin, or has a grant that makes it one in effect."""
+    account = find_account(state, name)
+    if account is None:
+        return name == ADMIN_TOKEN_ACTOR
+    if not account.grants:
+        return account.role == "admin"
+    return any(ANY_USER in it.run_as or "root" in it.run_as for it in account.grants)
 
 
 def may_set_any_variable(state: ClusterState, account: User | Token | None, spec: JobSpec) -> bool:

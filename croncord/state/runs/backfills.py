@@ -21,7 +21,7 @@ from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.starting import fan_out, new_run, refuse_start, size_error
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import with_wait
-from croncord.state.workflows.inheritance import as_first_step
+from croncord.state.workflows.inheritance import as_first_step, with_values_from
 from croncord.text.timestamps import iso_utc
 
 TICKS_MAX = 1000
@@ -82,7 +82,8 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
             )
             environment = run.environment | given.get(tick, {})
             run = msgspec.structs.replace(run, environment=environment)
-            run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), self.by)
+            run = as_first_step(state, job, run, given.get(tick, {}))
+            run = as_requested(state, with_values_from(state, run, self.by), self.by)
             runs = fan_out(state, job, with_wait(state, job, run))
             made += len(runs)
             rows += store_runs(state, runs, self)

@@ -33,7 +33,7 @@ from croncord.state.runs.starting import (
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait, with_wait_ended
 from croncord.state.webhooks import use_job_address
-from croncord.state.workflows.inheritance import as_first_step
+from croncord.state.workflows.inheritance import as_first_step, with_values_from
 from croncord.text.timestamps import iso_utc
 
 _AUDITED_CHARACTERS_MAX: Final = 200
@@ -96,7 +96,8 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
             run = with_wait_ended(with_wait(state, job, run), "released", self.at, self.by)
         if refusal := refuse_start(job.spec) or refuse_request(state, job, run):
             return refusal
-        run = as_requested(state, as_first_step(state, job, run, self.environment), requested_by)
+        run = as_first_step(state, job, run, self.environment)
+        run = as_requested(state, with_values_from(state, run, requested_by), requested_by)
         runs = admit(state, job, run, requested_by)
         rows = store_runs(state, runs, self)
         if self.idempotency_key:

@@ -11,9 +11,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.record import Inherited, Run, backfill_key
+from croncord.state.auth.accounts import is_privileged
 from croncord.state.state import ClusterState
 
 
@@ -26,7 +28,19 @@ def as_first_step(state: ClusterState, job: Job, run: Run, values: Mapping[str, 
         secrets=run.secrets,
         given=run.given,
         backfill=backfill_key(job.id, run.backfill),
+        # A schedule's values are those of the job's editor.
+        is_from_operator=bool(values) and job.rights.needs_own_user and state.has(Rule.JOB_USERS),
     )
+    return msgspec.structs.replace(run, inherited=inherited)
+
+
+def with_values_from(state: ClusterState, run: Run, by: str) -> Run:
+    """Record that this user or token has chosen the run's variables and parameters."""
+    inherited = run.inherited
+    has_values = run.environment or run.secrets or run.given or inherited.values
+    if not has_values or not state.has(Rule.JOB_USERS):
+        return run
+    inherited = msgspec.structs.replace(inherited, is_from_operator=not is_privileged(state, by))
     return msgspec.structs.replace(run, inherited=inherited)
 
 
@@ -70,6 +84,7 @@ def merged(branches: Iterable[Inherited]) -> Inherited:
         given=next((it.given for it in reversed(ordered) if it.given), None),
         request=_merged_request(ordered),
         follows_work=any(it.follows_work for it in ordered),
+        is_from_operator=any(it.is_from_operator for it in ordered),
     )
     withheld = {name for branch in ordered for name in branch.withheld} - private_names(result)
     return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))

@@ -29,6 +29,7 @@ from croncord.state.runs.manual import describe_inputs, refuse_request
 from croncord.state.runs.starting import admit, new_run, refuse_start
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.file_conditions import with_same_file
+from croncord.state.workflows.inheritance import with_values_from
 from croncord.state.workflows.joins import (
     detach_superseded,
     is_being_repeated,
@@ -91,7 +92,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
             is_done = earlier.state is RunState.SUCCEEDED and not self.rerun_id
             if earlier.is_open or is_done:
                 return refuse("conflict", f"the run is {earlier.state}")
-        run = as_requested(state, _repetition(job, self, new_id), self.by)
+        run = with_values_from(state, _repetition(job, self, new_id), self.by)
+        run = as_requested(state, run, self.by)
         if refusal := refuse_start(job.spec) or refuse_request(
             state, job, run, has_list=self.listed is not None
         ):

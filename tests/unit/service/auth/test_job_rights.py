@@ -12,6 +12,8 @@ from croncord.domain.model import JobRights
 from croncord.domain.node_model import JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.secrets.operations import SecretDefinition
+from croncord.node.agent.inputs import Inputs
+from croncord.node.agent.starter import launch_request
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery, WhyQuery
 from croncord.operations.runs import RunKill
 from croncord.protocol.unix_users import UnixUsers
@@ -259,6 +261,42 @@ async def test_an_admins_job_on_an_exposed_node_takes_no_code_from_an_operator(b
         await jobs.patch(OPERATOR, "grab", {"script": "id\n"})
     with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
         await jobs.run(OPERATOR, "grab", environment={"BASH_ENV": "$(id)"})
+
+
+def needs_own_user(backend, run):
+    state = backend.replica.state
+    job = state.job_version(run.job_id, run.job_version)
+    return launch_request(state.level, run, job, "n1", Inputs()).needs_own_user
+
+
+@pytest.mark.parametrize(
+    ("caller", "values", "expected"),
+    [
+        (OPERATOR, {"BASH_ENV": "x"}, True),
+        (OPERATOR, {"PATH": "/srv"}, True),
+        (OPERATOR, {"DAY": "monday"}, False),
+        (ADMIN, {"BASH_ENV": "x"}, False),
+    ],
+)
+async def test_a_node_without_a_report_learns_of_an_operators_code_from_the_run(
+    backend, jobs, caller, values, expected
+):
+    await backend.add_user(caller.name.removeprefix("user:"), caller.role)
+    parameters = [{"name": "DAY"}, {"name": "PATH", "default": "/bin"}]
+    await jobs.create(ADMIN, fields(user="", parameters=parameters))
+    run = await jobs.run(caller, "grab", environment=values)
+    assert needs_own_user(backend, backend.replica.state.run(run.id)) is expected
+
+
+async def test_a_later_step_learns_of_an_operators_code_too(backend, jobs):
+    parameters = [{"name": "PATH", "default": "/bin"}]
+    await jobs.create(OPERATOR, fields(user="", parameters=parameters))
+    await jobs.create(ADMIN, fields("next", user="", parameters=parameters, after=["grab"]))
+    first = await jobs.run(OPERATOR, "grab", parameters={"PATH": "/srv"})
+    await backend.launch(first.id)
+    await backend.finish(first.id, "succeeded")
+    (step,) = backend.replica.state.open_runs.values()
+    assert needs_own_user(backend, step)
 
 
 @pytest.mark.parametrize("user", ["", "root", "croncord"])
