@@ -17,7 +17,12 @@ from croncord.domain.jobs.credentials import DefinitionMask, credentials_in_job
 from croncord.features.audit.operations import AuditPage, AuditView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees_all, sees_credentials, sees_job_id, tags_of
+from croncord.service.auth.visibility import (
+    job_of,
+    sees_all,
+    sees_credentials,
+    sees_job_id,
+)
 from croncord.service.paging import LIMIT_MAX, check_limit
 from croncord.state.state import ClusterState
 from croncord.text.credential_masking import MASK
@@ -83,7 +88,7 @@ def _view(state: ClusterState, caller: Caller, entry: AuditEntry) -> AuditView:
     if not caller.may("admin"):
         # With the hash, the hidden fields could be guessed.
         fields |= {"from": "", "outcome": _outcome(caller, entry), "chain": None}
-    if not sees_credentials(caller, tags_of(state, entry.job_id)):
+    if not sees_credentials(caller, job_of(state, entry.job_id)):
         fields |= {"detail": _masked_detail(state, entry)}
     return msgspec.convert(fields, AuditView)
 

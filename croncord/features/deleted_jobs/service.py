@@ -60,7 +60,7 @@ class DeletedJobService:
             async for it in paced(list(state.deleted_jobs.values()))
             if query.deletion in ("", it.deletion)
             and sees(caller, it.job)
-            and (not words or has_words(caller, it.job.spec, words))
+            and (not words or has_words(caller, it.job, words))
         ]
 
     @implements(ops.GET_DELETED_JOB)

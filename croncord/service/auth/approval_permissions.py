@@ -21,6 +21,11 @@ def is_reserved_for_admins(caller: Caller, job: Job) -> bool:
     return job.spec.approver == "admin" and not (caller.has_admin_role or caller.is_admin_sync)
 
 
+def may_replace_script(caller: Caller, job: Job) -> bool:
+    """Whether the caller's role and grants allow another script for the job as it is."""
+    return caller.may_define(job.spec) and not is_reserved_for_admins(caller, job)
+
+
 def require_change(caller: Caller, job: Job | None, spec: JobSpec) -> None:
     """Raise Forbidden for a change that only an admin can make to a job that admins approve."""
     if job is None or not is_reserved_for_admins(caller, job):

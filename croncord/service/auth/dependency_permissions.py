@@ -13,7 +13,7 @@ from croncord.domain.deleted_job import DeletedJob
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
-from croncord.service.auth.approval_permissions import is_reserved_for_admins
+from croncord.service.auth.approval_permissions import may_replace_script
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_tags
 from croncord.state.auth.accounts import is_at_level_7
@@ -62,7 +62,7 @@ class DependencyRights:
         caller = self._caller
         suspended = set(old.rights.suspended if old else ()).difference(self.resumed(spec, old))
         for job in autonomous_upstream(self._state, spec, suspended):
-            if caller.may_define(job.spec) and not is_reserved_for_admins(caller, job):
+            if may_replace_script(caller, job):
                 continue
             message = (
                 f"job {job.name!r} is autonomous, and {caller.name} is not allowed to change that; "

@@ -15,18 +15,19 @@ from croncord.domain.capabilities import (
     CONTAINER_NETWORK,
     named_resources,
     offers,
-    required_capabilities,
     setting_for,
 )
-from croncord.domain.jobs.eligibility import accepts
+from croncord.domain.jobs.credentials import credentials_in_job
 from croncord.domain.model import Job, JobRights, JobSpec, join_names
 from croncord.domain.runs.placement import matches
 from croncord.domain.source_model import is_same_definition
-from croncord.errors import FieldError, Invalid
+from croncord.errors import FieldError, Forbidden, Invalid
 from croncord.protocol.report_index import index_of
 from croncord.protocol.unix_users import UserFault, exposed
+from croncord.scheduler.admission import Admission
 from croncord.service.auth.approval_permissions import may_report
 from croncord.service.auth.rbac import Caller, UserForbidden
+from croncord.service.jobs.matching_nodes import requirements, user_failures
 from croncord.service.lookup import may_use_secret
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -61,6 +62,19 @@ def require_definition(
     if needs_own_user and not spec.heartbeat:
         _require_unexposed_node(cluster, caller, spec)
     return JobRights(needs_own_user=needs_own_user, foreign_tags=tuple(foreign))
+
+
+def require_takeover(state: ClusterState, caller: Caller, old: Job) -> None:
+    """Keep a new user or target from showing the caller the credentials of a job's versions."""
+    if caller.may_define(old.spec):
+        return
+    versions = state.versions.get(old.id) or (old,)
+    if any(credentials_in_job(it.spec) for it in versions):
+        raise Forbidden(
+            f"{caller.name} is not allowed to change {old.name!r}, because the job or one of its "
+            "versions has a credential, and no grant allows its current user and nodes",
+            hint="Ask an admin to make this change, or create a new job.",
+        )
 
 
 def _needs_own_user(caller: Caller, spec: JobSpec, old: Job | None) -> bool:
@@ -107,12 +121,10 @@ def _require_unexposed_node(cluster: StateClient, caller: Caller, spec: JobSpec)
     faults = exposed_nodes(cluster, spec)
     if not faults:
         return
-    state = cluster.state
-    required = required_capabilities(spec, state.secrets)
-    nodes = [it for it in state.nodes.values() if matches(spec.target, it)]
-    names = [it.name for it in nodes if accepts(it, spec.tags, required)]
-    refusing = [name for name in names if name in faults]
-    if refusing and (refusing == names or spec.target.is_per_node):
+    admission = Admission.from_reports(cluster.state, cluster.node_reports())
+    needs = replace(requirements(cluster.state, spec, None), needs_own_user=True)
+    refusing = [it.name for it in admission.eligible(needs) if it.name in faults]
+    if refusing and user_failures(admission, needs):
         cause, remedy = faults[refusing[0]]
         message = f"{caller.name} is not allowed to put a job on {join_names(refusing)}: {cause}"
         raise UserForbidden(message, hint=remedy)

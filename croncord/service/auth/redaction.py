@@ -20,7 +20,13 @@ from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees, sees_all, sees_credentials, sees_job_id, tags_of
+from croncord.service.auth.visibility import (
+    job_of,
+    sees,
+    sees_all,
+    sees_credentials,
+    sees_job_id,
+)
 from croncord.service.problems.masking import masked_run
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import circle
@@ -45,8 +51,8 @@ def redact_job(state: ClusterState, caller: Caller, job: Job) -> Job:
 
 
 def is_masked_for(state: ClusterState, caller: Caller, job: Job) -> bool:
-    """Whether the caller gets the job without its credentials. Today's tags decide for all versions."""
-    return not sees_credentials(caller, state.jobs.get(job.id, job).spec.tags)
+    """Whether the caller gets the job without its credentials. The newest version decides for all."""
+    return not sees_credentials(caller, job_of(state, job.id) or job)
 
 
 def without_hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> Job:
@@ -114,7 +120,7 @@ def _redact_condition(state: ClusterState, caller: Caller, condition: Condition)
 def redact_run(state: ClusterState, run_history: RunHistory, caller: Caller, run: Run) -> Run:
     """Return a run as the caller may see it."""
     seen = without_hidden_runs(state, run_history, caller, run)
-    if sees_credentials(caller, tags_of(state, run.job_id)):
+    if sees_credentials(caller, job_of(state, run.job_id)):
         return seen
     # The credentials of hidden upstream runs are masked too.
     shown = masked_run(

@@ -6,6 +6,7 @@
 from collections.abc import Collection, Hashable
 
 from croncord.domain.model import Job
+from croncord.service.auth.approval_permissions import may_replace_script
 from croncord.service.auth.rbac import Caller
 from croncord.state.state import ClusterState
 
@@ -17,14 +18,22 @@ def tags_for_visibility(caller: Caller) -> tuple[str, ...]:
 
 def visibility_key(caller: Caller) -> Hashable:
     """Return a cache key that only callers who see the same jobs and credentials share."""
-    editing = (it.tags for it in caller.grants if it.role == "operator")
-    has_some = not caller.only_plans and caller.may_some_job("edit")
-    return caller.granted_tags, has_some and tuple(editing)
+    if caller.only_plans or not caller.may_some_job("edit"):
+        return caller.granted_tags, None
+    editing = tuple(it for it in caller.grants if it.role == "operator")
+    return caller.granted_tags, caller.role, editing, caller.is_at_level_7
 
 
-def sees_credentials(caller: Caller, tags: Collection[str]) -> bool:
-    """Whether the recognized credentials of a job with these tags are shown: only to its editors."""
-    return not caller.only_plans and caller.may_job("edit", tags)
+def sees_credentials(caller: Caller, job: Job | None) -> bool:
+    """Whether a job's recognized credentials are shown: only to those who may replace its script.
+
+    For a missing job, None, that takes the right to all jobs.
+    """
+    if caller.only_plans:
+        return False
+    if job is None:
+        return caller.has_admin_role and caller.may_job("edit", ())
+    return may_replace_script(caller, job)
 
 
 def sees_tags(caller: Caller, tags: Collection[str]) -> bool:
@@ -47,12 +56,17 @@ def sees(caller: Caller, job: Job | None) -> bool:
     return sees_tags(caller, () if job is None else job.spec.tags)
 
 
-def tags_of(state: ClusterState, job_id: str) -> Collection[str]:
-    """Return the tags that decide access to a job's runs. A deleted job has them until it is purged."""
+def job_of(state: ClusterState, job_id: str) -> Job | None:
+    """Return the job that decides access to its runs. A deleted one does until it is purged."""
     if job := state.jobs.get(job_id):
-        return job.spec.tags
+        return job
     deleted = state.deleted_jobs.get(job_id)
-    return deleted.job.spec.tags if deleted else ()
+    return deleted.job if deleted else None
+
+
+def tags_of(state: ClusterState, job_id: str) -> Collection[str]:
+    job = job_of(state, job_id)
+    return job.spec.tags if job else ()
 
 
 def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:

@@ -13,7 +13,7 @@ from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import is_masked_for, without_hidden_upstream
-from croncord.service.auth.visibility import sees_all, sees_credentials
+from croncord.service.auth.visibility import sees_credentials
 from croncord.service.cache import Cache, size_of
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.views import job_definition, job_view, run_stamp, with_script
@@ -70,7 +70,7 @@ class KeptViews:
 
     def _batch(self, state: ClusterState, caller: Caller, jobs: Sequence[Job]) -> list[JobAnswer]:
         """Skip the calls that most jobs do not need: they would be most of a long list's cost."""
-        is_redacted = not (sees_all(caller) and sees_credentials(caller, ()))
+        is_redacted = not sees_credentials(caller, None)
         managed_jobs = MANAGED_JOBS.of(state)
         pauses = PAUSE_DETAILS.of(state)
         mutes = MUTES.of(state)

@@ -18,7 +18,7 @@ from croncord.service.auth.dependency_permissions import (
     suspended_by_deletion,
     with_authorized_upstream,
 )
-from croncord.service.auth.job_permissions import require_definition
+from croncord.service.auth.job_permissions import require_definition, require_takeover
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
 from croncord.service.auth.variable_permissions import require_scheduled_values
@@ -185,6 +185,8 @@ def _allowed(
         has_dependents = bool(dependents(state, spec, current))
         spec = as_saved(cluster.state, job_id, spec, has_dependents=has_dependents)
     rights = require_definition(cluster, caller, spec, old)
+    if old is not None:
+        require_takeover(cluster.state, caller, old)
     # An undo is no review, even under another name. A source brings its own definition.
     if deleted is not None and not caller.source_name:
         rights = rights.with_restrictions_of(deleted.job.rights)

@@ -40,7 +40,7 @@ from croncord.service.auth.redaction import (
     without_hidden_runs,
 )
 from croncord.service.auth.visibility import (
-    sees_all,
+    job_of,
     sees_credentials,
     sees_job_id,
     tags_of,
@@ -246,7 +246,7 @@ class RunService:
 
     def with_outcome(self, caller: Caller, run: RunView, group: GroupOutcome) -> RunWithOutcome:
         state = self._state_client.state
-        if sees_credentials(caller, tags_of(state, run.job_id)):
+        if sees_credentials(caller, job_of(state, run.job_id)):
             return with_outcome(run, group, {})
         return with_outcome(run, group, masked_items(state, self._run_history.get, group.runs))
 
@@ -495,7 +495,7 @@ class RunService:
                 state, self._run_history, of_job, limit=limit, before=before, cache=cache
             )
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
-        if sees_all(caller) and sees_credentials(caller, ()):
+        if sees_credentials(caller, None):
             return shown
         return [redact_run(state, self._run_history, caller, run) async for run in paced(shown)]
 

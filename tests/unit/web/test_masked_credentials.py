@@ -1,6 +1,7 @@
 """No route shows a job's recognized credentials to a caller who cannot edit the job."""
 
 import re
+from functools import partial
 from itertools import product
 
 import pytest
@@ -8,10 +9,11 @@ import pytest
 from croncord.domain.jobs.credentials import MASKED
 from croncord.domain.model import script_sha256
 from croncord.domain.runs.record import Messages
+from croncord.errors import Forbidden
 from croncord.features.mcp.tools import TOOLS
 from croncord.features.web import PROTOCOL_ROUTES
 from tests.support.backend.git_source import GitSource
-from tests.support.backend.services import ADMIN
+from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.web.api_client import api_client
 
 pytestmark = pytest.mark.heavy
@@ -56,24 +58,23 @@ QUERIES = [
 ]
 
 
-async def plant(backend):
+async def plant(backend, user=""):
     """Store passwords in every kind of record, and return the values for the parts of paths."""
     jobs = backend.services.jobs
-    await backend.job("dump", **JOB | {"script": f"{SCRIPT}sshpass -p Old{PLANTED}x ssh db\n"})
+    create = partial(backend.job, user=user)
+    await create("dump", **JOB | {"script": f"{SCRIPT}sshpass -p Old{PLANTED}x ssh db\n"})
     await jobs.patch(ADMIN, "dump", {"script": SCRIPT})
-    await backend.job("gone", **JOB)
+    await create("gone", **JOB)
     await jobs.delete(ADMIN, "gone")
     container = {"image": "redis", "command": ["redis-cli", "-a", f"Argument{PLANTED}x"]}
-    await backend.job(
-        "box", script="", container=container, after=[{"job": "dump", "on": "always"}]
-    )
-    await backend.job("each", for_each={"items": [f"ftp://u:Item{PLANTED}x@host"]})
-    await backend.job("asks", **JOB, approver="operator")
-    await backend.job("waits", **JOB, wait_for=[{"file": "/srv/ready"}])
+    await create("box", script="", container=container, after=[{"job": "dump", "on": "always"}])
+    await create("each", for_each={"items": [f"ftp://u:Item{PLANTED}x@host"]})
+    await create("asks", **JOB, approver="operator")
+    await create("waits", **JOB, wait_for=[{"file": "/srv/ready"}])
     source = await GitSource(backend).create()
     source.push(report=f'environment = {{PGPASSWORD = "Git{PLANTED}x"}}')
     await source.sync()
-    await jobs.patch(ADMIN.overriding("drift"), "report", {"script": SCRIPT})
+    await jobs.patch(ADMIN.overriding("drift"), "report", {"script": SCRIPT, "user": user})
     failed = await backend.run("dump", parameters=GIVEN)
     await backend.launch(failed.id)
     messages = Messages(outputs={"url": PRINTED}, notices=(PRINTED,), warnings=(PRINTED,))
@@ -130,6 +131,50 @@ async def test_no_page_shows_a_password_to_a_viewer(backend, page_client):
     page_client.client.session.cookie_jar.clear()
     await page_client.sign_in("viewer")
     assert await leaks(page_client, parts) == {}
+
+
+async def test_no_page_shows_the_password_of_a_root_job_to_an_operator(backend, page_client):
+    parts = await plant(backend, user="root")
+    await page_client.sign_in("admin")
+    assert "/api/v1/jobs/dump" in await leaks(page_client, parts)
+    page_client.client.session.cookie_jar.clear()
+    await page_client.sign_in("operator")
+    assert await leaks(page_client, parts) == {}
+
+
+async def test_an_operator_cannot_take_over_a_root_job_that_has_had_a_password(backend):
+    jobs = backend.services.jobs
+    await backend.job("dump", script=SCRIPT, user="root")
+    await jobs.patch(ADMIN, "dump", {"script": "true\n"})
+    with pytest.raises(Forbidden, match="one of its versions has a credential"):
+        await jobs.patch(OPERATOR, "dump", {"user": "croncord"})
+    await backend.job("plain", user="root")
+    assert (await jobs.patch(OPERATOR, "plain", {"user": "croncord"})).user == "croncord"
+
+
+async def test_an_operator_sees_no_password_in_a_job_that_only_admins_change(backend):
+    await backend.job("dump", script=SCRIPT, approver="admin")
+    assert PLANTED not in (await backend.services.jobs.get(OPERATOR, "dump")).script
+
+
+async def test_the_run_form_uses_the_real_values_behind_its_masks(backend, page_client):
+    await backend.job("dump", **JOB, user="root")
+    await page_client.sign_in("operator")
+    assert MASKED in await (await page_client.get("/jobs/dump/run")).text()
+    await page_client.post("/jobs/dump/run", {"parameters.API_TOKEN": MASKED})
+    (run,) = backend.replica.state.open_runs.values()
+    assert run.environment == {"API_TOKEN": f"Default{PLANTED}x"}
+    await backend.launch(run.id)
+    await backend.finish(run.id, "failed")
+
+    failed = await backend.run("dump", parameters=GIVEN)
+    await backend.launch(failed.id)
+    await backend.finish(failed.id, "failed")
+    await page_client.post(
+        "/jobs/dump/run", {"parameters.API_TOKEN": MASKED, "continue": failed.id}
+    )
+    (run,) = backend.replica.state.open_runs.values()
+    assert run.environment == GIVEN
 
 
 @pytest.mark.parametrize("caller", CALLERS)

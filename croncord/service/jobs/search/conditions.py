@@ -50,16 +50,16 @@ class JobFilter(NamedTuple):
             and paused in (None, job.spec.paused)
             and without_tags.isdisjoint(job.spec.tags)
             and (not owners or job.spec.owner.lower() in owners)
-            and (not words or has_words(caller, job.spec, words))
+            and (not words or has_words(caller, job, words))
         ]
 
 
-def has_words(caller: Caller, spec: JobSpec, words: Sequence[str]) -> bool:
+def has_words(caller: Caller, job: Job, words: Sequence[str]) -> bool:
     """Whether the words are in text that the caller sees: a search must not reveal a password."""
     # Masking is slow, so only the jobs that match are masked.
-    if not _has_words(spec, words):
+    if not _has_words(job.spec, words):
         return False
-    return sees_credentials(caller, spec.tags) or _has_words(masked_job(spec), words)
+    return sees_credentials(caller, job) or _has_words(masked_job(job.spec), words)
 
 
 def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:

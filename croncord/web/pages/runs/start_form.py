@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from croncord.domain.jobs.credentials import MASKED
 from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import Parameter
 from croncord.errors import FieldError, Invalid
@@ -114,6 +115,8 @@ class StartFormPage:
         parameter_values = _parameter_values(job, typed, keeps_secrets=bool(like or part))
         if not (typed or files or like or part) and needs_values(job):
             return see_other(f"{job_path(job.name, job.id)}/run")
+        # The value of an earlier run can differ from the default behind the same mask.
+        defaults = {} if like else {it.name: it.default for it in job.parameters}
         try:
             _require_all(str(post.get(LACKS, "")).split())
             if part:
@@ -125,7 +128,7 @@ class StartFormPage:
                     caller,
                     ref,
                     environment=changed,
-                    parameters=parameter_values,
+                    parameters=_without_masked(parameter_values, defaults),
                     files=files,
                     like=like,
                     node=node,
@@ -163,11 +166,13 @@ class StartFormPage:
         """Rerun a workflow from a step."""
         services = self._frame.services
         earlier = (await services.runs.get(caller, part)).environment
+        environment = {**earlier, **values}
+        keeps_masked = environment == earlier and any(MASKED in it for it in earlier.values())
         run = await services.reruns.resume(
             caller,
             part,
-            environment={**earlier, **values},
-            parameters=parameter_values,
+            environment=None if keeps_masked else environment,
+            parameters=_without_masked(parameter_values, earlier),
             files=files,
         )
         return see_other(f"/flows/{run.id}", retry_message(run))
@@ -287,6 +292,11 @@ def _parameter_values(
         for name, value in values.items()
         if value or not (keeps_secrets and kinds.get(name) == "secret")
     }
+
+
+def _without_masked(values: Mapping[str, str], shown: Mapping[str, str]) -> dict[str, str]:
+    """Leave out the values that the form showed masked and the user left, so the real ones apply."""
+    return {name: it for name, it in values.items() if MASKED not in it or it != shown.get(name)}
 
 
 def _is_local_time(text: str) -> bool:
