@@ -23,8 +23,8 @@ SCRIPTS = {
         tar c out | podman import - localhost/kept
     """,
     "long": """
-        mkdir mutex; until [ -e /tmp/finish ]; do sleep 0.2; done
-        rmdir mutex; echo 2 >out/b
+        mkdir out/mutex; until [ -e /tmp/finish ]; do sleep 0.2; done
+        rmdir out/mutex; echo 2 >out/b
     """,
     "export": "mkdir -p logs; date >logs/export.log; rm -rf logs; pwd; echo $HOME",
     "read": f"""
@@ -62,7 +62,7 @@ def test_an_upgrade_during_a_run_keeps_all_files(host):
         host(f"croncord job create {name} --script script")
     run(host, "write")
     long = host.json("job run long")["id"]
-    wait_for(lambda: "mutex" in host(f"ls {DATA}").stdout, 120, "the long script")
+    wait_for(lambda: "mutex" in host(f"ls {DATA}/out").stdout, 120, "the long script")
 
     host.install(INSTALL)
     owner = f"stat -c %U {DATA}/node.json"

@@ -82,7 +82,7 @@ AREAS = {
     "calendars": "calendars",
     "secrets": "secrets",
     "channels": "channels notify_settings",
-    "accounts": "users tokens links ended_sessions",
+    "accounts": "users tokens links ended_sessions sso_tags",
     "views": "views",
     "nodes": "nodes removed join_tokens workers worker_policies",
     "settings": """
@@ -282,7 +282,7 @@ RecordDeliveries    | notifications             | leader   |                    
 KeepChannelsAlive   | idle Teams channels       | leader   |                                               | alerts channels                   |
 SendReport          | the weekly report         | leader   |                                               | alerts channels                   |
 MarkNodes           | nodes                     | leader   |                                               | nodes runs                        |
-RaiseLevel          | the cluster feature level | leader   |                                               | settings nodes runs               |
+RaiseLevel          | the cluster feature level | leader   |                                               | settings nodes runs jobs accounts |
 EnterLevel          | the cluster feature level | member   |                                               | settings views                    |
 """
 
