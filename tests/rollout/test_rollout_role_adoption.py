@@ -24,9 +24,8 @@ CRONTAB = b"""MAILTO=""
 @pytest.fixture(scope="module")
 def play(lab, tmp_path_factory):
     inventory = tmp_path_factory.mktemp("inventory") / "roles.json"
-    inventory.write_text(
-        json.dumps({"croncord": {"hosts": {"node2": {"croncord_role": "worker"}}}})
-    )
+    worker = {"croncord_role": "worker", "croncord_run_as": "root"}
+    inventory.write_text(json.dumps({"croncord": {"hosts": {"node2": worker}}}))
 
     def run(**variables):
         package = os.environ["CRONCORD_TEST_PACKAGE"]
@@ -61,7 +60,7 @@ def test_the_playbook_ends_with_the_first_sign_in_until_there_is_a_user(lab, she
     assert "setup-link" not in play()
 
 
-def test_dropped_capabilities_stop_an_adoption_and_the_defaults_do_not(shells, play):
+def test_dropped_capabilities_stop_an_adoption_and_the_default_ones_do_not(shells, play):
     member, worker = shells
     adopt = "croncord discover adopt --node node2 --yes"
     play(croncord_dropped_capabilities=["CAP_SYS_BOOT"])
