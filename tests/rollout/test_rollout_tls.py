@@ -70,7 +70,8 @@ def test_keys_are_each_hosts_own_and_the_authoritys_key_is_on_no_host(plain):
 
 def test_certificates_are_renewed_without_a_restart(plain, wheel):
     before = {host: (since(plain, host), serial(plain, host)) for host in plain.hosts}
-    recap = plain.play("site.yml", wheel=wheel, croncord_tls_renew_days=9999)
+    unchanged = {"croncord_tls_mode": "require"}  # removing a setting restarts the node
+    recap = plain.play("site.yml", wheel=wheel, croncord_tls_renew_days=9999, **unchanged)
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
     for host, (started, old) in before.items():
         assert since(plain, host) == started
