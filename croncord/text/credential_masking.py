@@ -10,12 +10,14 @@ Imported by the shim: standard library only.
 import binascii
 import json
 import re
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import accumulate, islice
 from typing import Final
 
 from croncord.text.credentials import (
     CHARACTERS_MIN,
+    UNKNOWN,
     Credential,
     Span,
     credential_spans,
@@ -24,6 +26,7 @@ from croncord.text.credentials import (
     unquoted,
     url_password_spans,
 )
+from croncord.text.cuts import ESCAPE, SEQUENCE
 
 MASK: Final = "***"
 WORD_CONTEXT: Final = 3
@@ -37,11 +40,13 @@ WORD_START: Final = (
 WORD_END: Final = r"(?![\w/]|[.-]\w|://)"
 """Between the two, a word is no part of another word, a file name, a path or a host name."""
 _LINE_CHARACTERS_MIN: Final = 8
-_VALUES_MAX: Final = 2000
+_CREDENTIALS_MAX: Final = 250
+_CHARACTERS_MAX: Final = 64 * 1024
+"""Of all credentials together. Each has about ten forms, and each form costs a pass over a text."""
 _CUTS_MAX: Final = 6
 _URL_CHARACTERS: Final = 300
 _TRIES_PER_CUT: Final = 8
-"""These four bound the time that a hostile job can cause."""
+"""These three bound the time that a hostile job can cause."""
 _ELLIPSIS: Final = r'"?…'
 _UNENCODED_IN_URLS: Final = (b"", b"/", b"!'()*", b"!#$%&'()+*,/:;=?@[]")
 """What is kept by most libraries, in a path, by JavaScript, and in a whole URL."""
@@ -106,8 +111,10 @@ def _json_forms(value: str) -> Iterator[str]:
 def with_stars(data: bytes, before: bytes = b"") -> bytes:
     """Overwrite the `printed_spans` in a piece of a log, which follows `before`, at equal length."""
     spans = printed_spans((before + data).decode("latin-1"))
-    if not spans:
-        return data
+    return _overwritten(data, before, spans) if spans else data
+
+
+def _overwritten(data: bytes, before: bytes, spans: Iterable[Span]) -> bytes:
     masked = bytearray(before + data)
     for start, stop in spans:
         masked[start:stop] = b"*" * (stop - start)
@@ -125,9 +132,20 @@ def with_spans_masked(text: str, spans: Iterable[Span], mask: str = MASK) -> str
     return "".join([*parts, text[end:]])
 
 
+def bounded(credentials: Iterable[Credential]) -> tuple[Credential, ...]:
+    """Return the distinct credentials that are masked somewhere. `UNKNOWN` replaces the excess."""
+    distinct = dict.fromkeys(it for it in credentials if it.search != "nowhere")
+    kept: list[Credential] = []
+    room = _CHARACTERS_MAX
+    for it in distinct:
+        if len(kept) < _CREDENTIALS_MAX and len(it.value) <= room:
+            kept.append(it)
+            room -= len(it.value)
+    return tuple(kept) if len(kept) == len(distinct) else (*kept, UNKNOWN)
+
+
 def with_spellings(credentials: Iterable[Credential]) -> list[Credential]:
     """Add the forms in which programs print each credential, and drop what is never masked."""
-    # The values come first, so that the limit drops only forms.
     found = dict.fromkeys(it for it in credentials if it.value and it.search != "nowhere")
     for value, search in [*found]:
         if search != "in_place":
@@ -136,9 +154,7 @@ def with_spellings(credentials: Iterable[Credential]) -> list[Credential]:
             # Encoded, even a word is no ordinary text.
             encoded = {it for plain in _plain_forms(value) for it in encoded_forms(plain)}
             found |= dict.fromkeys(Credential(it, "anywhere") for it in sorted(encoded))
-        if len(found) >= _VALUES_MAX:
-            break
-    return [*found][:_VALUES_MAX]
+    return [*found]
 
 
 def _plain_forms(value: str) -> Iterable[str]:
@@ -166,16 +182,23 @@ def _percent_decoded(value: str) -> str:
 
 
 class CredentialMask:
-    """Masks the given credentials, the password of every URL, and printed variables with one."""
+    """Masks the given credentials, the password of every URL, and printed variables with one.
+
+    With `UNKNOWN` among them, or too many of them, it masks every text whole.
+    """
 
     def __init__(self, credentials: Iterable[Credential]) -> None:
-        known = with_spellings(credentials)
+        credentials = bounded(credentials)
+        self.masks_all = UNKNOWN in credentials
+        known = [] if self.masks_all else with_spellings(credentials)
         self._values = {it.value for it in known}
         self._distinct = [it.value for it in known if it.search == "anywhere"]
         self._words = [it.value for it in known if it.search == "as_word"]
 
     def masked(self, text: str, *, is_start_cut: bool = False, is_end_cut: bool = False) -> str:
         """Also mask the rest of a credential at an ellipsis, and at an end that was cut."""
+        if self.masks_all:
+            return text and MASK
         cuts = [it.span() for it in islice(re.finditer(_ELLIPSIS, text), _CUTS_MAX)]
         if is_start_cut:
             cuts.append((0, 0))
@@ -191,6 +214,8 @@ class CredentialMask:
 
     def known_spans(self, text: str) -> Iterator[Span]:
         """Yield where the given credentials occur, except those that look like ordinary text."""
+        if self.masks_all and text:
+            yield 0, len(text)
         yield from _occurrences(text, self._distinct)
         word_start = re.compile(WORD_START)
         word_end = re.compile(WORD_END)
@@ -213,6 +238,52 @@ class CredentialMask:
                     yield before - size, before
                 if size := _overlap(value, text[after : after + len(value)]):
                     yield after, after + size
+
+
+class ByteMask(CredentialMask):
+    """Finds credentials in the pieces of a log. It reads each byte as one character."""
+
+    def __init__(self, credentials: Iterable[Credential]) -> None:
+        super().__init__(credentials)
+        self._distinct = [*map(_as_bytes, self._distinct)]
+        self._words = [*map(_as_bytes, self._words)]
+        self.longest = max(map(len, (*self._distinct, *self._words)), default=0)
+
+    def with_stars(self, data: bytes, before: bytes) -> bytes:
+        """Overwrite them in a piece that follows `before`, at equal length."""
+        before = before[-self.longest - WORD_CONTEXT :]
+        spans = [*self._spans(before + data)]
+        if not before:  # a gap may have the beginning of a value
+            spans += self._cut_values(data.decode("latin-1"), [(0, 0)])
+        return _overwritten(data, before, spans)
+
+    def _spans(self, data: bytes) -> Iterator[Span]:
+        if self.masks_all:
+            yield from (it.span() for it in re.finditer(rb".+", data))
+            return
+        text = data.decode("latin-1")
+        yield from self.known_spans(text)
+        if not text.endswith("\n"):  # the next piece, or a gap, may have the rest of a value
+            sizes = (_overlap(text[-len(it) :], it) for it in (*self._distinct, *self._words))
+            if size := max(sizes, default=0):
+                yield len(text) - size, len(text)
+        if ESCAPE in data:
+            yield from self._split_by_escapes(data)
+
+    def _split_by_escapes(self, data: bytes) -> Iterator[Span]:
+        """Yield the values that have a color inside, as from `grep`. Every view removes it."""
+        texts = SEQUENCE.split(data)
+        ends = [*accumulate(map(len, texts[::2]))]
+        skipped = [0, *accumulate(map(len, texts[1::2]))]
+        for start, stop in self.known_spans(b"".join(texts[::2]).decode("latin-1")):
+            yield (
+                start + skipped[bisect_right(ends, start)],
+                stop + skipped[bisect_left(ends, stop)],
+            )
+
+
+def _as_bytes(value: str) -> str:
+    return value.encode(errors="surrogateescape").decode("latin-1")
 
 
 def _cut_url_passwords(text: str, cuts: Iterable[Span]) -> Iterator[Span]:

@@ -7,12 +7,12 @@ Imported by the shim: standard library only, and each pattern is compiled on its
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, lru_cache
 from typing import Final, Literal, NamedTuple
 
 Span = tuple[int, int]
-Search = Literal["anywhere", "as_word", "in_place", "nowhere"]
+Search = Literal["anywhere", "as_word", "in_place", "nowhere", "unknown"]
 """`in_place`: only where the text around it marks it as a credential, as in `--password=abc`."""
 
 CHARACTERS_MIN: Final = 4
@@ -113,7 +113,7 @@ _IN_NAMES: Final = (
 )
 """Each match of `_FORMATS`, and of `_NAME` or `_HEADER`, has one of these texts in lower case.
 
-Most scripts have none, and are examined several times faster without the patterns.
+Most lines have none, and a search for them is many times faster than the patterns.
 """
 _CONNECTION_STRINGS: Final = (
     r"(?<!\S)(?!mailto:)[^\s/:@]*+:(?!//)(?P<secret>[^\s@]{1,256}+)@(?!sha256:)",
@@ -132,8 +132,10 @@ _OF_PROGRAMS: Final = (
     (r"sqlplus|rman|(?:exp|imp)(?:dp)?", r"(?:\w++=)?\w++/(?P<secret>[^\s@/]++)(?!/)"),
 )
 """Options that take a credential only after the name of certain programs."""
-_PROGRAM: Final = rf"(?:.*bin/)?({'|'.join(program for program, _ in _OF_PROGRAMS)})"
+_PROGRAMS: Final = "|".join(program for program, _ in _OF_PROGRAMS)
+_PROGRAM: Final = rf"""(?:(?<![^\s;&|'"(`])|(?<=bin/))({_PROGRAMS})(?![^\s;&|'"(`])"""
 _LEXEME: Final = r"""[^\s;&|'"(`]++|[;&|'"]"""
+_CLOSED_QUOTES: Final = r"""(?:[^'"]++|'[^']*+'|"[^"]*+"|(?!))*+"""
 _URL_PATH: Final = r"""https?://[^\s/'"]++([^\s'"]*+)"""
 _URL_KEY: Final = r"(?<![\w:-])[\w:-]{20,}+"
 """Such as the key in the path of a chat's webhook or of a monitor's ping URL."""
@@ -158,6 +160,10 @@ class Credential(NamedTuple):
     def is_searched(self) -> bool:
         """Whether logs are searched for the value."""
         return self.search in ("anywhere", "as_word")
+
+
+UNKNOWN: Final = Credential("", "unknown")
+"""Stands for credentials whose values are not known, so that no text can be shown."""
 
 
 class _Match(NamedTuple):
@@ -231,13 +237,13 @@ def spans_in_variable(name: str, value: str) -> list[Span]:
     if _is_named_credential(name, value) or _is_named_key(name, value):
         if _credential(value, is_certain=_is_certain(name)).search != "nowhere":
             return [(0, len(value))]
-    return [it.span for it in (*_matches(value), *_formatted(value, _CONNECTION_STRINGS))]
+    return [it.span for it in (*_matches(value), *_in_connection_string(value))]
 
 
 def spans_in_command(command: str) -> list[Span]:
     """Return the parts of a command or script that are masked where it is shown."""
     found = [it.span for it in _command_matches(command) if not _is_code(command, it)]
-    for it in _compiled(_VARIABLE).finditer(command):
+    for it in _variables(command):
         at = it.start("value")
         found += [(at + a, at + b) for a, b in spans_in_variable(it["name"], it["value"])]
     return found
@@ -251,7 +257,7 @@ def spans_in_prose(text: str) -> list[Span]:
 
 def credentials_in_variable(name: str, value: str) -> list[Credential]:
     """Nothing expands a variable's value, so it can also begin with `$`."""
-    matches = [*_matches(value), *_formatted(value, _CONNECTION_STRINGS)]
+    matches = [*_matches(value), *_in_connection_string(value)]
     parts = [_credential(unquoted(it.text), is_certain=it.is_certain) for it in matches]
     if _is_named_credential(name, value) or _is_named_key(name, value):
         return [*parts, _credential(value, is_certain=_is_certain(name))]
@@ -261,13 +267,13 @@ def credentials_in_variable(name: str, value: str) -> list[Credential]:
     return parts
 
 
-def credentials_in_command(command: str) -> list[Credential]:
-    """Return the values as the program gets them. A script counts as a command."""
-    found = [*_in_assignments(command)]
+def credentials_in_command(command: str) -> Iterator[Credential]:
+    """Yield the values as the program gets them. A script counts as a command."""
+    for variable in _variables(command):
+        yield from credentials_in_variable(variable["name"], variable["value"])
     for it in _command_matches(command):
         if not _is_code(command, it):
-            found.append(_credential(unquoted(it.text), is_certain=it.is_certain))
-    return found
+            yield _credential(unquoted(it.text), is_certain=it.is_certain)
 
 
 def _is_code(command: str, match: _Match) -> bool:
@@ -281,9 +287,10 @@ def unquoted(word: str) -> str:
     return word.rstrip(")`")
 
 
-def _in_assignments(command: str) -> Iterator[Credential]:
-    for it in _compiled(_VARIABLE).finditer(command):
-        yield from credentials_in_variable(it["name"], it["value"])
+def _variables(command: str) -> Iterator[re.Match[str]]:
+    """Yield the assignments in those lines that can have a credential."""
+    for line in _lines_with(command, (*_IN_NAMES, *_IN_FORMATS, "@")):
+        yield from _compiled(_VARIABLE).finditer(command, *line)
 
 
 def _credential(value: str, *, is_certain: bool) -> Credential:
@@ -342,20 +349,32 @@ def _command_matches(command: str) -> Iterator[_Match]:
 
 def _marked_matches(text: str) -> Iterator[_Match]:
     """Yield the values that a name, an option or a prefix marks as credentials."""
-    lower = text.casefold()
-    if any(it in lower for it in _IN_FORMATS):
-        yield from _formatted(text, _FORMATS)
-    if any(it in lower for it in _IN_NAMES):
-        yield from _formatted(text, [_HEADER], is_certain=False)
-        yield from _named_values(text, _ASSIGNMENT)
-        yield from _named_values(text, _OPTION)
-    if any(map(_is_program, {*_compiled(_LEXEME).findall(text)})):
-        yield from _option_values(text)
+    if lines := _lines_with(text, _IN_FORMATS):
+        yield from _formatted(text, _FORMATS, lines)
+    if lines := _lines_with(text, _IN_NAMES):
+        yield from _formatted(text, [_HEADER], lines, is_certain=False)
+        yield from _named_values(text, _ASSIGNMENT, lines)
+        yield from _named_values(text, _OPTION, lines)
+    yield from _option_values(text)
 
 
-@lru_cache(maxsize=1024)
-def _is_program(word: str) -> bool:
-    return bool(_compiled(_PROGRAM).fullmatch(word))
+def _lines_with(text: str, markers: Iterable[str]) -> list[Span]:
+    """Return the lines that have one of these ASCII texts in any case, in order."""
+    lower = text.encode("ascii", "replace").lower().decode()  # of equal length
+    lines = set()
+    for marker in filter(lower.__contains__, markers):
+        end = 0
+        while (at := lower.find(marker, end)) >= 0:
+            end = lower.find("\n", at) + 1 or len(lower)
+            lines.add((lower.rfind("\n", 0, at) + 1, end))
+    return sorted(lines)
+
+
+@cache
+def _in_line(pattern: str) -> re.Pattern[str]:
+    """Compile it to match from anywhere in the rest of a line. A quoted value can end in a later one."""
+    flags = re.IGNORECASE if pattern.startswith("(?i)") else re.NOFLAG
+    return re.compile(rf".*?(?:{pattern.removeprefix('(?i)')})", flags)
 
 
 def _matches(text: str) -> Iterator[_Match]:
@@ -366,45 +385,72 @@ def _matches(text: str) -> Iterator[_Match]:
                 yield _Match(token.span(), token[0], is_certain=True)
 
 
-def _formatted(text: str, patterns: Iterable[str], *, is_certain: bool = True) -> Iterator[_Match]:
-    for pattern in patterns:
-        for found in _compiled(pattern).finditer(text):
+def _in_connection_string(value: str) -> Iterator[_Match]:
+    for pattern in _CONNECTION_STRINGS:
+        for found in _compiled(pattern).finditer(value):
             if not _compiled(_SWITCH).fullmatch(found["secret"]):
-                yield _Match(found.span("secret"), found["secret"], is_certain)
+                yield _Match(found.span("secret"), found["secret"], is_certain=True)
 
 
-def _named_values(text: str, pattern: str) -> Iterator[_Match]:
+def _formatted(
+    text: str, patterns: Iterable[str], lines: Sequence[Span], *, is_certain: bool = True
+) -> Iterator[_Match]:
+    for pattern in map(_in_line, patterns):
+        end = 0
+        for start, stop in lines:
+            while end < stop and (found := pattern.match(text, max(start, end))):
+                end = found.end()
+                if not _compiled(_SWITCH).fullmatch(found["secret"]):
+                    yield _Match(found.span("secret"), found["secret"], is_certain)
+
+
+def _named_values(text: str, pattern: str, lines: Sequence[Span]) -> Iterator[_Match]:
     end = 0
-    while named := _compiled(pattern).search(text, end):
-        end = named.end()
-        name = named["name"].replace(".", "_").replace("-", "_")
-        if not _names_credential(name):
-            continue
-        if (value := _compiled(_VALUE).match(text, end)) is None:
-            continue
-        end = value.end()
-        if _is_named_credential(name, value[0]):
-            yield _Match(value.span(), value[0], _is_certain(name))
+    for start, stop in lines:
+        while end < stop and (named := _in_line(pattern).match(text, max(start, end))):
+            end = named.end()
+            name = named["name"].replace(".", "_").replace("-", "_")
+            if not _names_credential(name):
+                continue
+            if (value := _compiled(_VALUE).match(text, end)) is None:
+                continue
+            end = value.end()
+            if _is_named_credential(name, value[0]):
+                yield _Match(value.span(), value[0], _is_certain(name))
 
 
 def _option_values(text: str) -> Iterator[_Match]:
-    option = quote = ""
-    end = 0
-    for token in _compiled(_LEXEME).finditer(text):
-        word = token[0]
-        if word in "'\"":
-            quote = "" if quote == word else quote or word
-        elif word in ";&|":
-            option = option if quote else ""
-        elif token.start() < end:
-            continue
-        elif option and (found := _compiled(option).match(text, token.start())):
-            option = ""
-            end = found.end()  # a later one belongs to the command that it starts
-            if not _compiled(_SWITCH).fullmatch(found["secret"]):
-                yield _Match(found.span("secret"), found["secret"], is_certain=True)
-        elif program := _compiled(_PROGRAM).fullmatch(word):
-            option = next(it for name, it in _OF_PROGRAMS if _compiled(name).fullmatch(program[1]))
+    quote = ""
+    at = end = 0
+    while program := _compiled(_PROGRAM).search(text, max(at, end)):
+        quote = _open_quote(quote + text[at : program.start()])
+        option = _option_of(program[1])
+        at = len(text)
+        for token in _compiled(_LEXEME).finditer(text, program.end()):
+            word = token[0]
+            if word in "'\"":
+                quote = "" if quote == word else quote or word
+            elif word in ";&|" and not quote:
+                at = token.start()
+                break
+            elif found := _compiled(option).match(text, token.start()):
+                at = token.start()
+                end = found.end()  # a later one belongs to the command that it starts
+                if not _compiled(_SWITCH).fullmatch(found["secret"]):
+                    yield _Match(found.span("secret"), found["secret"], is_certain=True)
+                break
+            elif other := _compiled(_PROGRAM).search(word):
+                option = _option_of(other[1])
+
+
+def _open_quote(text: str) -> str:
+    """Return the quote that is open at the end of the text, if any."""
+    return _compiled(_CLOSED_QUOTES).sub("", text, count=1)[:1]
+
+
+@lru_cache(maxsize=64)
+def _option_of(program: str) -> str:
+    return next(it for name, it in _OF_PROGRAMS if _compiled(name).fullmatch(program))
 
 
 @cache

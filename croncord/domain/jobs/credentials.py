@@ -1,17 +1,20 @@
 """The recognized credentials in a job's definition and in a run's inputs, and their masking."""
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections import OrderedDict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from functools import lru_cache
-from typing import Final
+from itertools import islice
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
 from croncord.domain.model import JobSpec, Parameter
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError
-from croncord.text.credential_masking import CredentialMask, with_spans_masked
+from croncord.text.credential_masking import CredentialMask, bounded, with_spans_masked
 from croncord.text.credentials import (
+    UNKNOWN,
     Credential,
     Span,
     credentials_in_command,
@@ -27,14 +30,33 @@ MASKED_ERROR: Final = (
     f"contains {MASKED} in place of a credential, because it was copied by a user or token that "
     "cannot edit the job; put the real value there, or use a secret"
 )
-_SCANNED_CHARACTERS: Final = 64 * 1024
-"""Of a script, and of all variables together, because the event loop waits for the scan."""
+_MATCHES_MAX: Final = 5000
+"""In a script, or in all variables together. The event loop waits for the scan, so it ends there."""
+_RESULTS_MAX: Final = 4096
 _MASKED_FIELDS: Final = (
     *("script", "description", "environment", "parameters", "container", "for_each", "origin"),
     *("fail_on_text", "warn_on_text"),
 )
 
 _Variables = tuple[tuple[str, str], ...]
+_Text = TypeVar("_Text", bound=Hashable)
+_Result = TypeVar("_Result")
+
+
+def _cached(scan: Callable[[_Text], _Result]) -> Callable[[_Text], _Result]:
+    """Cache by the argument's 64-bit hash, because `lru_cache` would keep each script in memory."""
+    results: OrderedDict[int, _Result] = OrderedDict()
+
+    def cached(text: _Text) -> _Result:
+        key = hash(text)
+        if (result := results.pop(key, None)) is None:
+            result = scan(text)
+        results[key] = result
+        if len(results) > _RESULTS_MAX:
+            results.popitem(last=False)
+        return result
+
+    return cached
 
 
 def credentials_in_job(spec: JobSpec) -> list[Credential]:
@@ -45,7 +67,7 @@ def credentials_in_job(spec: JobSpec) -> list[Credential]:
     arguments = shlex.join((*spec.container.command, *spec.container.args))
     # An import can move the line's command into quotes or a here-document.
     for command in filter(None, (spec.origin.line, arguments, spec.script)):
-        found += _in_command(command[:_SCANNED_CHARACTERS])
+        found += _in_command(command)
     return found
 
 
@@ -53,27 +75,34 @@ def credentials_in_run(run: Run) -> tuple[Credential, ...]:
     return _in_variables((*run.environment.items(), ("", run.item)))
 
 
-@lru_cache(maxsize=256)
+@_cached
 def _in_variables(variables: _Variables) -> tuple[Credential, ...]:
-    return tuple(
-        it for name, value in _scanned(variables) for it in credentials_in_variable(name, value)
+    return _first_matches(
+        it for name, value in variables if value for it in credentials_in_variable(name, value)
     )
 
 
-def _scanned(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-    """Yield the variables that have a value; of too many, the shortest."""
-    room = _SCANNED_CHARACTERS
-    for name, value in sorted(variables, key=lambda it: len(it[1])):
-        room -= len(value)
-        if room < 0:
-            return
-        if value:
-            yield name, value
-
-
-@lru_cache(maxsize=4096)  # a node asks before each run
+@_cached  # a node asks before each run
 def _in_command(command: str) -> tuple[Credential, ...]:
-    return tuple(credentials_in_command(command))
+    return _first_matches(credentials_in_command(command))
+
+
+def _first_matches(matches: Iterator[Credential]) -> tuple[Credential, ...]:
+    first = [*islice(matches, _MATCHES_MAX)]
+    if next(matches, None):
+        first.append(UNKNOWN)
+    return tuple(dict.fromkeys(first))
+
+
+@_cached  # each request of a viewer asks
+def _spans(question: tuple[tuple[Credential, ...], str | None, str]) -> list[Span]:
+    """Return what to mask, given the known credentials, a variable's name if any, and the text."""
+    known, name, text = question
+    mask = mask_for(known)
+    if mask.masks_all:
+        return [*mask.known_spans(text)]
+    marked = spans_in_command(text) if name is None else spans_in_variable(name, text)
+    return [*marked, *mask.known_spans(text)]
 
 
 @lru_cache(maxsize=64)
@@ -85,14 +114,15 @@ class DefinitionMask:
     """Masks what marks itself as a credential, and the known ones wherever else they occur."""
 
     def __init__(self, known: Iterable[Credential], mask: str = MASKED) -> None:
-        self._known = mask_for(tuple(known))
+        self._credentials = bounded(known)
+        self._known = mask_for(self._credentials)
         self._mask = mask
 
     def text(self, text: str, spans: Iterable[Span] = ()) -> str:
         return with_spans_masked(text, [*spans, *self._known.known_spans(text)], self._mask)
 
     def command(self, text: str) -> str:
-        return self.text(text, spans_in_command(text[:_SCANNED_CHARACTERS]))
+        return with_spans_masked(text, _spans((self._credentials, None, text)), self._mask)
 
     def description(self, text: str) -> str:
         """Also mask the crontab line that an import has quoted, which the job may no longer have."""
@@ -103,21 +133,20 @@ class DefinitionMask:
         return self.text(text, spans)
 
     def value(self, name: str, value: str) -> str:
-        return self.text(value, spans_in_variable(name, value))
+        return with_spans_masked(value, _spans((self._credentials, name, value)), self._mask)
 
     def variables(self, variables: Mapping[str, str]) -> dict[str, str]:
-        spans = {name: spans_in_variable(name, it) for name, it in _scanned(variables.items())}
-        return {name: self.text(it, spans.get(name, ())) for name, it in variables.items()}
+        return {name: self.value(name, it) for name, it in variables.items()}
 
     def arguments(self, arguments: tuple[str, ...]) -> tuple[str, ...]:
         """Scan the arguments together, because one can be the value of the option before it."""
-        spans = spans_in_command(" ".join(arguments)[:_SCANNED_CHARACTERS]) if arguments else []
+        spans = _spans((self._credentials, None, " ".join(arguments)))
         masked = []
         at = 0
         for it in arguments:
             end = at + len(it)
             own = [(max(a, at) - at, min(b, end) - at) for a, b in spans if a < end and b > at]
-            masked.append(self.text(it, own))
+            masked.append(with_spans_masked(it, own, self._mask))
             at = end + 1
         return tuple(masked)
 

@@ -29,6 +29,7 @@ from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores,
 from croncord.state.cluster.job_users import launch_level
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
+from croncord.text.credential_masking import bounded
 from croncord.text.credentials import Credential
 
 LATE_SECONDS: Final = 5.0
@@ -256,8 +257,9 @@ def head_start_seconds(run: Run) -> float:
 
 
 def _credentials(run: Run, spec: JobSpec, inputs: Inputs) -> tuple[Credential, ...]:
+    """If there are too many for the shim, `unmasked_credentials` withholds the log from viewers."""
     found = (*credentials_in_job(spec), *credentials_in_run(run), *inputs.credentials)
-    return tuple(dict.fromkeys(it for it in found if it.is_searched))
+    return tuple(it for it in bounded(found) if it.is_searched)
 
 
 def _has_operators_code(run: Run, spec: JobSpec) -> bool:
