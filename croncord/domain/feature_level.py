@@ -57,6 +57,8 @@ class Rule(Enum):
     LAST_ADMIN = 8, "The last user with the admin role keeps it"
     # Only the member's log warns.
     PLAIN_HTTP_PROBLEM = 8, "A member that serves plain HTTP without `no_tls` opens a problem"
+    # Every log is masked as it is read, and a group's members do not pass on their items' credentials.
+    MASKED_LOGS = 8, "A node masks a run's recognized credentials before it stores the log"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -21,6 +21,7 @@ from croncord.logs.output.search import LocalSearch
 from croncord.logs.replication.absence import Locator, Query
 from croncord.logs.replication.copying import PeerAccess
 from croncord.logs.replication.shared_follow import Upstream
+from croncord.protocol.frame_mask import FrameMask
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import (
     Absence,
@@ -30,6 +31,7 @@ from croncord.protocol.ports import (
     LogStatus,
     SearchAnswer,
 )
+from croncord.text.credentials import Credential
 
 _Frames = Callable[[int], AsyncIterator[bytes]]
 
@@ -200,6 +202,7 @@ class LogStore:
         stream: Literal["stdout", "stderr"] | None = None,
         follow: bool = False,
         expected_bytes: int = 0,
+        masked: tuple[Credential, ...] | None = None,
     ) -> AsyncIterator[LogChunk]:
         """Yield chunks from the local copy or the first holder that responds.
 
@@ -213,7 +216,7 @@ class LogStore:
         """
         if offset < 0:
             raise Invalid([FieldError("offset", "must not be negative")])
-        decoder = ChunkDecoder(offset, stream)
+        decoder = ChunkDecoder(offset, stream, None if masked is None else FrameMask(masked))
         failure: CronCordError = NotFound(f"no node has the logs of run {key.run_id}")
         has_progressed = True
         while has_progressed:

@@ -108,6 +108,8 @@ class LogSearchRequest(msgspec.Struct, frozen=True):
     """Skip the lines of the first log up to this offset."""
     lowercase: str = ""
     """Set if `pattern` only finds this ASCII text in any case, which needs no subprocess."""
+    masked: dict[str, tuple[Credential, ...]] = {}
+    """By run ID, for the logs that pass a `FrameMask` before they are searched."""
 
 
 class SearchHit(msgspec.Struct, frozen=True):
@@ -185,6 +187,19 @@ class RunLogs(ScriptOutputs, Protocol):
         self, key: LogKey, offset: int, frames: bytes, *, needs_room: bool = False
     ) -> int:
         """See `ScriptOutputs`. A node without room marks a gap; `needs_room` raises StoreError."""
+
+    def read(
+        self,
+        key: LogKey,
+        *,
+        holders: Sequence[str] = (),
+        offset: int = 0,
+        stream: Literal["stdout", "stderr"] | None = None,
+        follow: bool = False,
+        expected_bytes: int = 0,
+        masked: tuple[Credential, ...] | None = None,
+    ) -> AsyncIterator[LogChunk]:
+        """See `ScriptOutputs`. Unless `masked` is None, the log passes a `FrameMask` with these."""
 
     async def put(self, key: LogKey, frames: bytes) -> LogInfo:
         """Store a whole log. Raises StoreError if this node has no room."""

@@ -37,6 +37,7 @@ class Output:
         self._caller = caller
         self.key, self._holders, self.run = found
         self.stream = stream
+        self._masked = services.runs.masked_in_logs(caller, self.run.id)
 
     @classmethod
     async def find(
@@ -173,6 +174,7 @@ class Output:
             stream=self.stream,
             follow=follow,
             expected_bytes=0 if self.is_open else self.run.log.bytes,
+            masked=self._masked,
         )
         try:
             async for chunk in source:

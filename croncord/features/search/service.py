@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.clock.pacing import checkpoint
+from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.runs.log_replicas import possible_holders
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import BROKEN_STATES
@@ -26,6 +26,7 @@ from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.retained import STARTED, retention_notice
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
+from croncord.text.credentials import Credential
 
 ROWS_AT_ONCE: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 500
@@ -72,6 +73,7 @@ class _SearchTarget(msgspec.Struct):
     run: Run
     key: LogKey
     holders: list[str]
+    masked: tuple[Credential, ...] | None
 
 
 class SearchService:
@@ -99,7 +101,8 @@ class SearchService:
         job, job_ids = selection = await select_jobs(state, caller, query)
         where = RunFilter(node=query.node, since=query.since, until=query.until, job_ids=job_ids)
         slot = partial(self._slots.hold, caller.quota_name)
-        search = _Search(self, state, _request(query), slot)
+        masked = partial(self._runs.masked_in_logs, caller)
+        search = _Search(self, state, _request(query), slot, masked)
         if query.run:
             outputs = _attempt_logs([self._runs.row(state, caller, query.run)], position)
             async for hit in search.through(outputs, position):
@@ -168,7 +171,9 @@ class _Search:
         state: ClusterState,
         order: LogSearchRequest,
         slot: Callable[[], AbstractAsyncContextManager[None]],
+        masked_in_logs: Callable[[str], tuple[Credential, ...] | None],
     ) -> None:
+        self._masked_in_logs = masked_in_logs
         self._service = service
         self._slot = slot
         self._state = state
@@ -198,8 +203,13 @@ class _Search:
     ) -> AsyncGenerator[Hit, None]:
         """Search these logs and yield the hits in order."""
         targets = [
-            _SearchTarget(run, key, self._service.holders(self._state, key, replicas))
-            for run, key, replicas in outputs
+            _SearchTarget(
+                run,
+                key,
+                self._service.holders(self._state, key, replicas),
+                self._masked_in_logs(run.id),
+            )
+            async for run, key, replicas in paced(outputs)
         ]
         if not targets:
             return
@@ -241,7 +251,7 @@ class _Search:
                     self._unsearched += 1
             answers = await asyncio.gather(
                 *(
-                    self._service.ask(name, self._part(keys, position))
+                    self._service.ask(name, self._part([found[it] for it in keys], position))
                     for name, keys in groups.items()
                 )
             )
@@ -279,11 +289,13 @@ class _Search:
         run = absent.run
         return self._unreachable.isdisjoint(run.replicas) and self._service.is_past_retention(run)
 
-    def _part(self, keys: list[LogKey], position: _Cursor | None) -> LogSearchRequest:
+    def _part(self, targets: list[_SearchTarget], position: _Cursor | None) -> LogSearchRequest:
+        keys = tuple(it.key for it in targets)
+        masked = {it.run.id: it.masked for it in targets if it.masked is not None}
         is_first = position is not None and keys[0] == LogKey(position.run_id, position.attempt)
         after = position.offset if position is not None and is_first else -1
         return msgspec.structs.replace(
-            self._order, keys=tuple(keys), limit=self._remaining, after=after
+            self._order, keys=keys, limit=self._remaining, after=after, masked=masked
         )
 
 

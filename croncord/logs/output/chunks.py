@@ -104,8 +104,12 @@ def from_frame(data: bytes, skip: int) -> bytes:
     """Return `data[skip:]`. Raises Invalid if `skip` is not a frame boundary."""
     _, consumed = decode_frames(data[:skip])
     if consumed != skip:
-        raise Invalid(
-            [FieldError("offset", "is not a valid position in this log")],
-            hint="Use 0 or the next_offset from a previous response.",
-        )
+        raise invalid_offset()
     return data[skip:]
+
+
+def invalid_offset() -> Invalid:
+    return Invalid(
+        [FieldError("offset", "is not a valid position in this log")],
+        hint="Use 0 or the next_offset from a previous response.",
+    )

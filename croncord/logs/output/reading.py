@@ -8,9 +8,11 @@ from typing import Final, Literal
 
 from croncord.clock.pacing import checkpoint
 from croncord.errors import NotFound, Unreachable
+from croncord.logs.output.chunks import invalid_offset
 from croncord.logs.output.counters import output_bytes
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.local_reader import READ_BYTES
+from croncord.protocol.frame_mask import FrameMask
 from croncord.protocol.log_frames import STDERR, STDOUT, SYSTEM, Frame, decode_frames, shown
 from croncord.protocol.ports import LogChunk, LogKey
 
@@ -109,10 +111,12 @@ async def local_tail_offset(logs: LocalLogs, key: LogKey, lines: int) -> int:
 class ChunkDecoder:
     """Incremental decoder from framed bytes to chunks. Frames may be split across inputs."""
 
-    def __init__(self, offset: int, stream: Stream | None) -> None:
+    def __init__(self, offset: int, stream: Stream | None, mask: FrameMask | None = None) -> None:
         """Start at `offset`. If `stream` is given, other streams are omitted, but not gaps."""
-        self.offset = offset
+        self.offset = 0 if mask else offset  # a credential can begin in any earlier frame
         """Offset up to which data has been decoded."""
+        self._start = offset
+        self._mask = mask
         self._stream = stream
         self._partial = b""
 
@@ -121,6 +125,8 @@ class ChunkDecoder:
         waiting = self._partial + data
         frames, consumed = decode_frames(waiting)
         self._partial = waiting[consumed:]
+        if self._mask:
+            frames = self._masked(frames, self._mask)
         chunks: list[LogChunk] = []
         group: list[Frame] = []
         size = 0
@@ -134,6 +140,17 @@ class ChunkDecoder:
         if group:
             self._finish(group, chunks)
         return chunks
+
+    def _masked(self, frames: list[Frame], mask: FrameMask) -> list[Frame]:
+        """Pass over the frames before the start. Raises Invalid if no frame begins there."""
+        for index, frame in enumerate(frames):
+            if self.offset >= self._start:
+                return [*map(mask.masked, frames[index:])]
+            mask.skip(frame)
+            self.offset += frame.size
+            if self.offset > self._start:
+                raise invalid_offset()
+        return []
 
     def _finish(self, group: list[Frame], chunks: list[LogChunk]) -> None:
         start = self.offset

@@ -22,6 +22,7 @@ from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.logs.output import regex_worker
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
+from croncord.protocol.frame_mask import FrameMask
 from croncord.protocol.log_frames import STDERR, STDOUT, LogText, decode_frames, shown
 from croncord.protocol.ports import LogKey, LogSearchRequest, SearchAnswer, SearchHit
 from croncord.text.ansi import is_redrawn, plain_text
@@ -113,7 +114,8 @@ class LocalSearch:
         before = len(hits)
         text = b""
         lines = _Lines(key, after, hits)
-        reader = _TextReader(order.stream)
+        masked = order.masked.get(key.run_id)
+        reader = _TextReader(order.stream, None if masked is None else FrameMask(masked))
         try:
             async for data in local_frames(self._local, key, offset=0, follow=False):
                 text += reader.read(data)
@@ -138,7 +140,8 @@ class LocalSearch:
 class _TextReader:
     """Turns frames into the text that the API serves, so that offsets and line numbers agree."""
 
-    def __init__(self, stream: str) -> None:
+    def __init__(self, stream: str, mask: FrameMask | None) -> None:
+        self._mask = mask
         self._streams = _STREAMS[stream]
         self._text = LogText()
         self.has_gap = False
@@ -146,7 +149,10 @@ class _TextReader:
 
     def read(self, data: bytes) -> bytes:
         pieces = []
-        for frame in decode_frames(data)[0]:
+        frames = decode_frames(data)[0]
+        if self._mask:
+            frames = [*map(self._mask.masked, frames)]
+        for frame in frames:
             if frame.is_gap:
                 self.has_gap = True
                 pieces.append(self._text.add(shown(frame), is_marker=True))

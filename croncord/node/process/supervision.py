@@ -28,7 +28,6 @@ from croncord.node.host.shutdown_watch import ShutdownWatch
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import Kept, keep_files, pack_files
 from croncord.node.process.diagnosis import LogEnd, execution_of, found_line
-from croncord.node.process.frame_mask import FrameMask, encode_frames
 from croncord.node.process.node_memory import NodeMemory
 from croncord.node.process.outside_causes import with_oom_kill, with_shutdown, with_unseen_reboot
 from croncord.node.process.shim_handle import ShimHandle
@@ -38,6 +37,7 @@ from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKED, unmasked_output
 from croncord.node.shim.spawn import fallback_note
 from croncord.node.shim.usage import NODE_OUT_OF_MEMORY
+from croncord.protocol.frame_mask import FrameMask, encode_frames
 from croncord.protocol.log_frames import (
     END,
     GAP,

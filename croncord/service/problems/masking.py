@@ -1,7 +1,7 @@
 """Masks a job's credentials in what its runs contribute to problems and notifications.
 
-A node masks a log as it is written, but a record also has the run's inputs, and a stored one can
-have text as it was printed. Masking on reading covers these, and changes nothing in the state.
+A node masks a log as it is written, but a record also has the run's inputs, and a stored record or
+log can have text as it was printed. Masking on reading covers these, and changes nothing in the state.
 
 The values come from the version of the job that the run used. If that is no longer kept, as after
 20 edits or a purge, the run's error line and log excerpt are omitted. Only its host knows a
@@ -26,11 +26,13 @@ from croncord.domain.notifications.late_results import as_notification
 from croncord.domain.notifications.model import LateResult, Notification, ProblemChange
 from croncord.domain.notifications.text import CUT_MARK
 from croncord.domain.runs.failure_cause import Cause, cause_of, error_of
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.state.cluster.feature_level import precedes_masked_logs
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun, upstream_ids
 from croncord.text.ansi import readable
-from croncord.text.credentials import Credential
+from croncord.text.credential_masking import MASK, bounded
+from croncord.text.credentials import UNKNOWN, Credential
 from croncord.text.script_outputs import PASSES_CREDENTIAL
 
 _CUT_FROM: Final = 500
@@ -90,9 +92,26 @@ def given_credentials(
 
     Upstream runs count too, because they pass on outputs, items and their errors.
     """
-    found = (state.run(it) or record_of(it) for it in upstream_ids(run))
-    upstream = [it for it in found if it is not None]
-    given = [*credentials_in_run(run)]
+    return _given(state, run, _sources(state, record_of, run))
+
+
+def _sources(state: ClusterState, record_of: FindRun, run: Run) -> list[Run]:
+    """Return the upstream runs, and theirs in turn if they may have passed a credential along."""
+    found: dict[str, Run] = {}
+    waiting = [*upstream_ids(run)]
+    while waiting:
+        run_id = waiting.pop()
+        if run_id not in found and (upstream := state.run(run_id) or record_of(run_id)):
+            found[run_id] = upstream
+            if upstream.messages.sealed_outputs:
+                waiting += upstream_ids(upstream)
+    return [*found.values()]
+
+
+def _given(state: ClusterState, run: Run, upstream: Sequence[Run]) -> tuple[list[Credential], bool]:
+    # The members of a group differ only in their items, which can be a thousand.
+    inputs = {it.group or it.id: it for it in (*upstream, run)}.values()
+    given = [it for each in inputs for it in credentials_in_run(each)]
     for key in dict.fromkeys((it.job_id, it.job_version) for it in upstream):
         if version := state.job_version(*key):
             given += credentials_in_job(version.spec)
@@ -115,6 +134,25 @@ def _credentials_of(state: ClusterState, record_of: FindRun, run: Run) -> list[C
     return given + [it for job in versions for it in credentials_in_job(job.spec)]
 
 
+def unmasked_credentials(
+    state: ClusterState, record_of: FindRun, run: Run
+) -> tuple[Credential, ...] | None:
+    """Return the credentials that a run's stored logs can still have; None if they are masked."""
+    upstream = _sources(state, record_of, run)
+    known, withholds = _given(state, run, upstream)
+    own = state.job_version(run.job_id, run.job_version) or _deleted_version(state, run)
+    if own:
+        known += credentials_in_job(own.spec)
+    if not any(precedes_masked_logs(state, it) for it in (run, *upstream)):
+        return (UNKNOWN,) if UNKNOWN in bounded(known) else None
+    return bounded(known) if own and not withholds else (UNKNOWN,)
+
+
+def _deleted_version(state: ClusterState, run: Run) -> Job | None:
+    deleted = state.deleted_jobs.get(run.job_id)
+    return deleted.job if deleted and deleted.job.version == run.job_version else None
+
+
 def masked_items(state: ClusterState, record_of: FindRun, group: Sequence[Run]) -> dict[str, str]:
     """Return the masked form of each item of a run group; nothing if none has a credential."""
     runs = [it for it in group if it.item]
@@ -130,14 +168,19 @@ def masked_items(state: ClusterState, record_of: FindRun, group: Sequence[Run]) 
 def masked_run(state: ClusterState, record_of: FindRun, run: Run) -> Run:
     """Return a record as users see it who cannot edit the job."""
     known = _credentials_of(state, record_of, run)
-    mask = JobMask((), known)
+    unmasked = unmasked_credentials(state, record_of, run)
+    mask = JobMask((), [*known, *(unmasked or ())])
     inputs = DefinitionMask(known)
 
     def text(printed: str) -> str:
         return printed and mask.text(printed, is_start_cut=len(printed) >= _CUT_FROM)
 
+    def log(info: LogInfo) -> LogInfo:
+        """Hide the digest of an unmasked log, with which a password could be guessed offline."""
+        return info if unmasked is None else replace(info, sha256=info.sha256 and MASK)
+
     attempts = (
-        replace(it, details=replace(it.details, error=text(it.details.error)))
+        replace(it, log=log(it.log), details=replace(it.details, error=text(it.details.error)))
         for it in run.attempts
     )
     messages = replace(
@@ -154,9 +197,10 @@ def masked_run(state: ClusterState, record_of: FindRun, run: Run) -> Run:
         item=run.item and inputs.value("", run.item),
         messages=messages,
         attempts=tuple(attempts),
+        log=log(run.log),
         excerpt=text(run.excerpt),
         error=text(run.error),
-        detail=run.detail and mask.detail(run.detail),
+        detail=run.detail and JobMask((), known).detail(run.detail),
     )
 
 

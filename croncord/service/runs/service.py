@@ -58,7 +58,7 @@ from croncord.service.lookup import (
     open_runs_of,
 )
 from croncord.service.paging import check_limit
-from croncord.service.problems.masking import masked_items
+from croncord.service.problems.masking import masked_items, unmasked_credentials
 from croncord.service.runs.hints import hint_for_run
 from croncord.service.runs.history import (
     job_ids_of,
@@ -79,6 +79,7 @@ from croncord.state.groups.kills import KillGroup
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
+from croncord.text.credentials import UNKNOWN, Credential
 
 KILL_GRACE_SECONDS_MAX = 3600
 _LONG_LIST = range(60, 250)
@@ -206,17 +207,18 @@ class RunService:
         """Return a run, with the nodes that report having its logs."""
         state = await self._state_client.read(stale=stale)
         run = self._find(state, caller, run_id)
+        stored = self._stored(state, run.id) or run  # with the digests of its logs
         waits = self._obstacle(state, caller, run)
         holders = self._copies.holders(run.id, run.replicas)
         held, earlier = await asyncio.gather(
             self._copies.statuses(LogKey(run.id, run.attempt), holders),
-            asyncio.gather(*(self._copies.complete_holders(run.id, each) for each in run.attempts)),
+            asyncio.gather(*(self._copies.complete_holders(run.id, it) for it in stored.attempts)),
         )
         log = run.log
         if run.is_open and held:
             log = max(held.values(), key=lambda status: status.size).info
         whole = [
-            name for name, status in held.items() if run.is_open or is_complete(run.log, status)
+            name for name, status in held.items() if run.is_open or is_complete(stored.log, status)
         ]
         durable = [status.durable_bytes for status in held.values()]
         safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
@@ -225,7 +227,7 @@ class RunService:
             reported,
             copies=whole,
             earlier_copies=earlier,
-            absences=await self._copies.absences(run, [*earlier, whole]),
+            absences=await self._copies.absences(stored, [*earlier, whole]),
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
@@ -275,6 +277,15 @@ class RunService:
             f"attempt not found: the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
         )
         raise NotFound(message, hint="Omit `attempt` to get the latest attempt.")
+
+    def masked_in_logs(self, caller: Caller, run_id: str) -> tuple[Credential, ...] | None:
+        """Return what to mask as the caller reads a run's logs; None to show them as stored."""
+        state = self._state_client.state
+        if (run := self._stored(state, run_id)) is None:  # retention has just deleted it
+            return (UNKNOWN,)
+        if sees_credentials(caller, tags_of(state, run.job_id)):
+            return None
+        return unmasked_credentials(state, self._run_history.get, run)
 
     async def files(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
@@ -506,9 +517,12 @@ class RunService:
         """
         return self._find(state, caller, run_id, act)
 
+    def _stored(self, state: ClusterState, run_id: str) -> Run | None:
+        return state.open_runs.get(run_id) or self._run_history.get(run_id) or state.run(run_id)
+
     def _find(self, state: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
         caller.require_some_job(act)
-        run = state.open_runs.get(wanted) or self._run_history.get(wanted) or state.run(wanted)
+        run = self._stored(state, wanted)
         if run is not None and is_own_test_run(caller, run):
             return run
         if run is None or not sees_job_id(state, caller, run.job_id):

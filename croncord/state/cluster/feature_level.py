@@ -7,17 +7,22 @@ from typing import Final
 from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule, needed_level
 from croncord.domain.model import SavedView, join_names
 from croncord.domain.node_model import Node
+from croncord.domain.runs.record import Run
 from croncord.errors import Conflict
 from croncord.state.cluster.job_users import make_users_explicit
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
-from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
 
 _VIEW: Final = "level"
 """A hold is stored as a saved view that belongs to no user. The view's query has the last action
 and its actor: `hold-level user:ada`."""
 _HOLD: Final = "hold-level"
 _RELEASE: Final = "release-level"
+
+RULE_STARTS: Final = FeatureTable("rule_starts", datetime)
+"""When a rule took effect in a cluster that is older than it."""
+_MASKED_LOGS: Final = "masked_logs"
 
 
 class NeedsUpgrade(Conflict):
@@ -31,6 +36,15 @@ def nodes_below(state: ClusterState, level: int) -> list[Node]:
     """Return the nodes that do not support a feature level, sorted by name."""
     nodes = (state.nodes[name] for name in sorted(state.nodes))
     return [node for node in nodes if node.level < level]
+
+
+def precedes_masked_logs(state: ClusterState, run: Run) -> bool:
+    """Whether a node that masks no credentials may have started the run."""
+    if not state.has(Rule.MASKED_LOGS):
+        return True
+    since = RULE_STARTS.of(state).get(_MASKED_LOGS)
+    # An autonomous node reports a run after it has started it.
+    return since is not None and min(run.decided_at, run.claimed_at or run.decided_at) <= since
 
 
 def held_by(state: ClusterState) -> str:
@@ -110,7 +124,11 @@ class EnterLevel(Command[None], frozen=True, kw_only=True, tag="EnterLevel"):
 def _raise(state: ClusterState, level: int, at: datetime) -> None:
     """Migrate the state."""
     had_job_users = state.has(Rule.JOB_USERS)
+    had_masked_logs = state.has(Rule.MASKED_LOGS)
     state.level = level
+    may_have_logs = state.jobs or state.deleted_jobs
+    if state.has(Rule.MASKED_LOGS) and not had_masked_logs and may_have_logs:
+        RULE_STARTS.of(state)[_MASKED_LOGS] = at
     if state.has(Rule.JOB_USERS) and not had_job_users:
         make_users_explicit(state, at)
 

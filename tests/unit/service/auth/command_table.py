@@ -87,7 +87,7 @@ AREAS = {
     "nodes": "nodes removed join_tokens workers worker_policies",
     "settings": """
         label_limits default_retention first_cluster_id zone_rules replaced_zone_rules
-        zone_recalculation checked_since
+        zone_recalculation checked_since rule_starts
     """,
 }
 """The tables of the state, by area."""

@@ -1,13 +1,16 @@
-"""Credentials that a job does not know are overwritten on the way to the log store."""
+"""Credentials are overwritten in the frames of a log, which keep their size."""
 
 import pytest
 
-from croncord.node.process.frame_mask import FrameMask
+from croncord.protocol.frame_mask import FrameMask
 from croncord.protocol.log_frames import STDERR, STDOUT, Frame
+from croncord.text.credentials import Credential
+
+KNOWN = (Credential("Zq7hünter2Wx", "anywhere"), Credential("backup", "as_word"))
 
 
-def stored(*pieces):
-    mask = FrameMask()
+def stored(*pieces, known=()):
+    mask = FrameMask(known)
     return b"".join(mask.masked(Frame(STDOUT, 0, 0, it)).payload for it in pieces)
 
 
@@ -47,3 +50,24 @@ def test_each_stream_continues_its_own_line():
     frames = [(STDOUT, b"PGPASSWORD="), (STDERR, b"warning\n"), (STDOUT, b"hunter2\n")]
     payloads = [mask.masked(Frame(stream, 0, 0, data)).payload for stream, data in frames]
     assert payloads[1:] == [b"warning\n", b"*******\n"]
+
+
+@pytest.mark.parametrize(
+    ("printed", "expected"),
+    [
+        ("a Zq7hünter2Wx b\n", "a ************* b\n"),
+        ("Zq7h%C3%BCnter2Wx\n", "*****************\n"),
+        ("backup pg_backup\n", "****** pg_backup\n"),
+        ("\x1b[1mZq7h\x1b[münter2Wx\x1b[m\n", "\x1b[1m****************\x1b[m\n"),
+        ("ter2Wx follows a gap\n", "****** follows a gap\n"),
+    ],
+)
+def test_known_credentials_are_overwritten(printed, expected):
+    assert stored(printed.encode(), known=KNOWN) == expected.encode()
+
+
+@pytest.mark.parametrize("size", range(1, 16))
+def test_at_most_three_characters_of_a_split_credential_stay(size):
+    printed = "a Zq7hünter2Wx b\n".encode()
+    shown = stored(*(printed[at : at + size] for at in range(0, len(printed), size)), known=KNOWN)
+    assert (shown[:2], shown[5:]) == (b"a ", b"********** b\n")
