@@ -21,11 +21,16 @@ TOO_MANY_ITEMS: Final = f"the list has more than {ITEMS_MAX} items"
 NOTICES_MAX: Final = 20
 """Only the most recent annotations are kept."""
 NOTICE_CHARACTERS_MAX: Final = 500
+IN_ITEMS: Final = "::item"
+"""Among a run's encrypted outputs, the entry with the credentials in its items. It has no value."""
 PASSES_CREDENTIAL: Final = (
     "an output or item seems to contain a credential of the host, which the logs of later runs "
     "do not mask; use a secret instead"
 )
 """A stored warning. Members recognize it by its text, so never reword it."""
+_PASSES_CREDENTIAL_SHOWN: Final = (
+    "an output or item seems to contain a credential of the host; use a secret instead"
+)
 
 _MARK: Final = b"::"
 _BOM: Final = "\ufeff"
@@ -167,3 +172,7 @@ def warning_in(line: bytes) -> str:
 def with_annotation(texts: tuple[str, ...], text: str) -> tuple[str, ...]:
     """Add the text of a notice or warning, within the limits."""
     return (*texts, _CONTROL.sub(" ", text)[:NOTICE_CHARACTERS_MAX])[-NOTICES_MAX:]
+
+
+def shown_warning(stored: str) -> str:
+    return _PASSES_CREDENTIAL_SHOWN if stored == PASSES_CREDENTIAL else stored

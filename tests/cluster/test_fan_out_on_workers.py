@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.cluster.test_rollouts_on_workers import add_worker, outcome
-from tests.support.nodes.fleet import Fleet
+from tests.support.nodes.fleet import Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -50,3 +50,34 @@ def test_items_outputs_and_artifacts_arrive_unchanged_and_secrets_do_not(tmp_pat
         draft = {"script": "echo $CRONCORD_ITEM", "for_each": ["eu", "us"]}
         tried = fleet.wait_run(node.post("/api/v1/jobs:try", draft)["id"], "succeeded")
         assert tried["excerpt"].strip() == "eu"
+
+
+def test_a_worker_masks_the_credentials_that_each_upstream_member_puts_into_an_item(tmp_path):
+    source = {
+        "name": "list",
+        "script": 'echo "::item $CRONCORD_ITEM:$(printenv PASSWORD_$CRONCORD_ITEM)"',
+        "environment": {"PASSWORD_a": "Aa7hunter2Wx", "PASSWORD_b": "Bb7hunter2Wx"},
+        "for_each": {"items": ["a", "b"]},
+        "target": {"nodes": ["n1"]},
+    }
+    each = {
+        "name": "each",
+        "script": 'echo "${CRONCORD_ITEM#*:}"; test ${#CRONCORD_ITEM} = 14',
+        "after": ["list"],
+        "for_each": {"from": "list"},
+        "target": {"nodes": ["w1"]},
+    }
+    last = {"name": "last", "script": 'echo "${CRONCORD_UPSTREAM_ITEM#*:}"', "after": ["each"]}
+    with Fleet(tmp_path, 1) as fleet:
+        add_worker(fleet, "w1")
+        node = fleet.leader()
+        for job in source, each, last:
+            node.post("/api/v1/jobs", job)
+        node.post("/api/v1/jobs/list/run")
+
+        def succeeded(job):
+            return node.get(f"/api/v1/runs?job={job}&state=succeeded")["items"]
+
+        runs = [*wait_for(lambda: succeeded("last")), *succeeded("each")]
+        logs = [node.call("GET", f"/api/v1/runs/{it['id']}/log").body for it in runs]
+        assert logs == [b"***\n"] * 3

@@ -26,6 +26,7 @@ from croncord.domain.runs.record import Attempt, Run
 from croncord.domain.runs.start_window import catch_up_host, is_missed_time
 from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
+from croncord.text.script_outputs import shown_warning
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -371,7 +372,7 @@ def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | N
 
 def _warning_cause(run: Run) -> tuple[str, str | None] | None:
     if run.messages.warnings:
-        warning = run.messages.warnings[-1]
+        warning = shown_warning(run.messages.warnings[-1])
         if warning == LOGS_NOT_STORED or run.detail.startswith(warning):
             return "", None  # the node's own warning, which the detail has too
         return f': the script printed the warning "{warning}"', None

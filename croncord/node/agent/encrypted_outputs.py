@@ -16,6 +16,7 @@ from croncord.protocol.ports import ProcessEnd, Vault
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import may_receive_secrets
 from croncord.text.credentials import Credential
+from croncord.text.script_outputs import IN_ITEMS
 
 
 class _Unmasked(msgspec.Struct, frozen=True):
@@ -87,6 +88,28 @@ def true_outputs(
         else:
             found.values[name] = visible
     return found
+
+
+def item_credentials(run: Run, vault: Vault | None, item: str) -> list[Credential]:
+    """Return the credentials that a run has passed on in this item of its list, or in its own."""
+    sealed = run.messages.sealed_outputs.get(IN_ITEMS)
+    if sealed is None or vault is None:
+        return []
+    try:
+        text = vault.open(output_label(run.id, IN_ITEMS), sealed)
+    except StoreError:  # a guess never fails a run
+        return []
+    return _in_items(text, (run.item, item))
+
+
+def only_for_items(text: str, items: Collection[str]) -> str:
+    """Return the decrypted `IN_ITEMS` without the credentials of other items."""
+    return msgspec.json.encode(_Unmasked({}, (), tuple(_in_items(text, items)))).decode()
+
+
+def _in_items(text: str, items: Collection[str]) -> list[Credential]:
+    passed = msgspec.json.decode(text, type=_Unmasked).credentials
+    return [it for it in passed if any(it.value in item for item in items)]
 
 
 def withheld_unless_for(text: str, run: Run, readers: Iterable[Collection[str]]) -> str:

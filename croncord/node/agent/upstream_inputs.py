@@ -5,11 +5,10 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.jobs.credentials import credentials_in_job
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.node.agent.encrypted_outputs import UnmaskedOutputs, true_outputs
+from croncord.node.agent.encrypted_outputs import UnmaskedOutputs, item_credentials, true_outputs
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 from croncord.text.credentials import Credential
@@ -23,7 +22,7 @@ class UpstreamInputs:
     def __init__(
         self, state: ClusterState, spec: JobSpec, runs: Sequence[Run], vault: Vault | None
     ) -> None:
-        self._state = state
+        self._vault = vault
         self._spec = spec
         self._runs = runs
         self._outputs: dict[str, UnmaskedOutputs] = {}
@@ -73,11 +72,8 @@ class UpstreamInputs:
         """Return the recognized credentials that the outputs and the item pass on."""
         found: list[Credential] = []
         for run in self._runs:
-            outputs = self._outputs[run.id]
-            found += outputs.credentials
-            job = self._state.job_version(run.job_id, run.job_version)
-            if job and item:
-                found += (it for it in credentials_in_job(job.spec) if it.value in item)
+            found += self._outputs[run.id].credentials
+            found += item_credentials(run, self._vault, item)
         return tuple(found)
 
     def variables(self) -> dict[str, str]:

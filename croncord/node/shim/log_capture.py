@@ -52,7 +52,8 @@ class Capture:
             credentials = [*self._of_job, *of_host]
             self._masks = {it: log_mask(secrets, credentials) for it in (STDOUT, STDERR)}
             external = {it: order["environment"][it] for it in order.get("external_secrets", ())}
-            self._recorder = OutputRecorder(secrets, external, of_host, self._of_job)
+            item = order["environment"].get("CRONCORD_ITEM", "")
+            self._recorder = OutputRecorder(secrets, external, of_host, self._of_job, item)
             if texts := order.get("log_texts"):
                 self._search = LogSearch(texts, log_mask(secrets, credentials))
 

@@ -5,7 +5,7 @@ a record in the run directory, a JSON object with these keys:
 
     outputs    name -> value, as users may see it
     rejected   name -> cause
-    unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it
+    unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it. Also `IN_ITEMS`
     items      the `::item` values, and `items_error`; a stored record can lack both
     warnings   the texts of the `::warning` lines; a stored record can lack it
 
@@ -19,9 +19,10 @@ from typing import Any, Final
 
 from croncord.node.shim.secret_masking import STARS, Mask
 from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
-from croncord.text.credential_masking import CredentialMask
+from croncord.text.credential_masking import CredentialMask, with_spellings
 from croncord.text.credentials import CHARACTERS_MIN, Credential
 from croncord.text.script_outputs import (
+    IN_ITEMS,
     PASSES_CREDENTIAL,
     REJECTED_MAX,
     UNNAMED,
@@ -44,12 +45,17 @@ def unmasked_output(
 ) -> str:
     """Encode unmasked names and values, with the substrings that downstream runs must mask.
 
-    Of `credentials`, only those in the values are included.
+    Of `credentials`, only those in the values are included, in the form that they have there.
     """
     encoded: dict[str, object] = {"values": values, "secrets": sorted(secrets)}
-    if passed := [it for it in credentials if any(it.value in text for text in values.values())]:
+    if passed := _credentials_in(values.values(), credentials):
         encoded["credentials"] = passed
     return json.dumps(encoded, ensure_ascii=False)
+
+
+def _credentials_in(values: Iterable[str], credentials: Iterable[Credential]) -> list[Credential]:
+    text = "\n".join(values)
+    return [it for it in credentials if it.value in text]
 
 
 class _Reader:
@@ -87,11 +93,14 @@ class OutputRecorder:
         external: Mapping[str, str] | None = None,
         of_host: Sequence[Credential] = (),
         of_job: Sequence[Credential] = (),
+        item: str = "",
     ) -> None:
         """`external` has those of the secrets, by name, that no output may contain.
 
         The credentials of the host and the job are a guess. They change what users see, and nothing else.
+        `item` is the run's own, which downstream runs get too.
         """
+        self._item = item
         self._external = external or {}
         self._secrets = tuple(secrets)
         self._of_host = of_host
@@ -147,7 +156,9 @@ class OutputRecorder:
         if not self._is_complete:
             items.reject(ITEMS_INCOMPLETE)
             rejected |= INCOMPLETE
-        has_corrections = changed or rejected or items.error
+        forms = with_spellings(self._credentials)
+        in_items = _credentials_in((self._item, *items.values), forms)
+        has_corrections = changed or rejected or items.error or in_items
         has_results = outputs or items.values or warnings
         # The log may have lost `::output` lines, or have credentials masked in them.
         is_log_exact = is_log_complete and not self._credentials
@@ -156,11 +167,11 @@ class OutputRecorder:
             return None
         mask = Mask(self._secrets)
         unmasked = {
-            name: unmasked_output(
-                values, _secrets_in(values, outputs[name], mask), self._credentials
-            )
+            name: unmasked_output(values, _secrets_in(values, outputs[name], mask), forms)
             for name, values in changed.items()
         }
+        if in_items:
+            unmasked[IN_ITEMS] = json.dumps({"values": {}, "secrets": [], "credentials": in_items})
         return {
             "outputs": {name: self._without_credentials(it) for name, it in outputs.items()},
             "rejected": rejected,

@@ -21,13 +21,14 @@ from croncord.domain.runs.record import (
     Run,
 )
 from croncord.errors import StoreError
-from croncord.node.agent.encrypted_outputs import output_label, withheld_unless_for
+from croncord.node.agent.encrypted_outputs import only_for_items, output_label, withheld_unless_for
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import Vault
 from croncord.protocol.worker import Orders
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import upstream_ids
+from croncord.text.script_outputs import IN_ITEMS
 
 
 class OrderSecrets:
@@ -53,10 +54,10 @@ class OrderSecrets:
                 secrets.append(self._secret(secret))
             elif any(_uses(job, secret) for _, job in active):  # `audience` needs its tags
                 secrets.append(replace(secret, sealed=b"", key_id="", reference=""))
-        readers: dict[str, list[Job]] = {}
+        readers: dict[str, list[tuple[Run, Job]]] = {}
         for run, job in own:
             for run_id in upstream_ids(run):
-                readers.setdefault(run_id, []).append(job)
+                readers.setdefault(run_id, []).append((run, job))
         return replace(
             orders,
             runs=tuple(self._run(run, is_own=run.id in own_ids) for run in orders.runs),
@@ -89,12 +90,13 @@ class OrderSecrets:
         inherited = replace(run.inherited, values={}, secrets=(), given=None)
         return replace(run, secrets=secrets, inherited=inherited)
 
-    def _upstream(self, run: Run, readers: Sequence[Job]) -> Run:
+    def _upstream(self, run: Run, readers: Sequence[tuple[Run, Job]]) -> Run:
         """Return an upstream run's result, with outputs only if there are direct dependents."""
         messages = Messages()
         if readers:
-            tags = [job.trusted_tags for job in readers]
-            sealed = {name: self._output(run, name, tags) for name in run.messages.sealed_outputs}
+            sealed = {
+                name: self._output(run, name, readers) for name in run.messages.sealed_outputs
+            }
             messages = replace(
                 run.messages, sealed_outputs=sealed, notices=(), metrics={}, items=()
             )
@@ -111,10 +113,13 @@ class OrderSecrets:
             upstream_members=(),
         )
 
-    def _output(self, run: Run, name: str, tags: Sequence[tuple[str, ...]]) -> bytes:
+    def _output(self, run: Run, name: str, readers: Sequence[tuple[Run, Job]]) -> bytes:
         label = output_label(run.id, name)
         try:
             text = self._cluster.open(label, run.messages.sealed_outputs[name])
+            if name == IN_ITEMS:
+                text = only_for_items(text, [run.item, *(it.item for it, _ in readers)])
+            tags = [job.trusted_tags for _, job in readers]
             return self._session.seal(label, withheld_unless_for(text, run, tags))
         except (StoreError, msgspec.DecodeError):
             return b""  # the step does not start, and says which output it cannot decrypt

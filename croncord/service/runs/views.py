@@ -26,6 +26,7 @@ from croncord.operations.runs import (
 )
 from croncord.service.runs.waits import wait_view
 from croncord.state.state import ClusterState
+from croncord.text.script_outputs import shown_warning
 from croncord.text.timestamps import iso_utc
 
 
@@ -97,7 +98,11 @@ def run_view(
         files=FilesView.of(run.files),
         error=error_of(run),
         execution=_execution_view(run.execution),
-        messages=Messages.of(run.messages, item_count=len(run.messages.items)),
+        messages=Messages.of(
+            run.messages,
+            item_count=len(run.messages.items),
+            warnings=[*map(shown_warning, run.messages.warnings)],
+        ),
         is_canary=bool(run.turn and run.turn.is_canary),
         kill=kill,
         waits_for=waits_for,

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import FanOutData, Run
 from croncord.state.state import ClusterState, FeatureTable
-from croncord.text.script_outputs import ITEMS_MAX, TOO_MANY_ITEMS
+from croncord.text.script_outputs import IN_ITEMS, ITEMS_MAX, TOO_MANY_ITEMS
 
 FAN_OUT_DATA = FeatureTable("group_handovers", FanOutData)
 """By `GROUP/INDEX`."""
@@ -28,6 +28,17 @@ def fan_out_data_of(run: Run) -> FanOutData | None:
 
 
 def member_fan_out_data(run: Run) -> FanOutData | None:
+    """List the member if the next step needs its record, also for the credentials in its items."""
+    found = fan_out_data_of(run)
+    messages = run.messages
+    has_outputs = messages.outputs or messages.rejected_outputs
+    passes_credentials = messages.items and IN_ITEMS in messages.sealed_outputs
+    if has_outputs or passes_credentials or run.files.count or run.files.left_out:
+        return replace(found or FanOutData(), members=(run.id,))
+    return found
+
+
+def member_fan_out_data_at_level_7(run: Run) -> FanOutData | None:
     found = fan_out_data_of(run)
     messages = run.messages
     if messages.outputs or messages.rejected_outputs or run.files.count or run.files.left_out:

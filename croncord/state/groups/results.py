@@ -13,13 +13,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import counts_as_failure, has_changed_node, member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.record import FanOutData, Run
 from croncord.domain.runs.status import MEMBER_RESULTS_WORST_FIRST
 from croncord.state.groups.fan_out_data import (
     drop_fan_out_data,
     member_fan_out_data,
+    member_fan_out_data_at_level_7,
     store_fan_out_data,
     stored_fan_out_data,
     with_fan_out_data,
@@ -51,7 +53,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
     if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
         return Ending()  # a late result for a group that was forgotten or continued since
     state.group_index.mark(run)  # a late result can stop the rollout too
-    store_fan_out_data(state, run.group, run.shard_index, member_fan_out_data(run))
+    store_fan_out_data(state, run.group, run.shard_index, _passed_on(state, run))
     group = _with_evidence(_with_result(before, run), run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
@@ -92,6 +94,12 @@ def _end_group(state: ClusterState, group: Group, run: Run) -> Ending:
         is_correction=group.has_ended,
         is_tolerated=group.tally.verdict == "tolerated",
     )
+
+
+def _passed_on(state: ClusterState, run: Run) -> FanOutData | None:
+    if not state.has(Rule.MASKED_LOGS):
+        return member_fan_out_data_at_level_7(run)
+    return member_fan_out_data(run)
 
 
 def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:

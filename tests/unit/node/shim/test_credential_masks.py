@@ -7,7 +7,7 @@ import pytest
 from croncord.node.shim.credential_masks import host_credentials, log_mask
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.protocol.log_frames import STDOUT
-from croncord.text.script_outputs import PASSES_CREDENTIAL
+from croncord.text.script_outputs import IN_ITEMS, PASSES_CREDENTIAL
 
 HOST = {
     "PGPASSWORD": "backup",
@@ -67,3 +67,9 @@ def test_declared_secret_still_voids_the_items():
     record = record_of(b"::output a=declared-1\n::item declared-1", ["declared-1"])
     assert record["items_error"] == "an item contains a secret"
     assert json.loads(record["unmasked"]["a"])["secrets"] == ["declared-1"]
+
+
+def test_credentials_in_items_and_encoded_outputs_are_recorded_for_the_next_step():
+    unmasked = record_of(b"::item db:Zq7hunter2Wx\n::output key=WnE3aHVudGVyMld4")["unmasked"]
+    assert json.loads(unmasked[IN_ITEMS])["credentials"] == [["Zq7hunter2Wx", "anywhere"]]
+    assert ["WnE3aHVudGVyMld4", "anywhere"] in json.loads(unmasked["key"])["credentials"]
