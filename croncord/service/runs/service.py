@@ -283,7 +283,7 @@ class RunService:
         state = self._state_client.state
         if (run := self._stored(state, run_id)) is None:  # retention has just deleted it
             return (UNKNOWN,)
-        if sees_credentials(caller, tags_of(state, run.job_id)):
+        if sees_credentials(caller, job_of(state, run.job_id)):
             return None
         return unmasked_credentials(state, self._run_history.get, run)
 
