@@ -57,6 +57,8 @@ PASSWORD = "correct horse battery"
 CHEAP = Cost(n=16, r=1, p=1)
 notifications.ANSWER_SECONDS = 0.0  # nobody hands notices out here
 
+VERSION = "0.8.0"
+"""Of all nodes: a cluster whose versions differ needs attention."""
 ADMIN = Caller("user:ada", "admin", "127.0.0.1")
 OPERATOR = Caller("user:bob", "operator", "127.0.0.1")
 VIEWER = Caller("user:eve", "viewer", "127.0.0.1")
@@ -159,7 +161,7 @@ class Backend:
                 http=f"http://{name}.example:8470",
                 raft=f"{name}.example:8471",
                 labels={"disk": name},
-                version="0.8.0",
+                version=VERSION,
                 level=LEVEL,
                 joined_at=now,
                 changed_at=now,

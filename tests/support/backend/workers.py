@@ -12,7 +12,7 @@ from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.state.cluster.join_tokens import AdmitNode
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.workers import ConfirmWorkerKey, IssueWorkerKey
-from tests.support.backend.services import ADMIN
+from tests.support.backend.services import ADMIN, VERSION
 from tests.support.builders import node, vitals
 
 BACKEND_SECRET = b"the cluster secret"
@@ -32,7 +32,7 @@ async def introduce(backend, name, *, disk="", **labels):
         raft="",
         labels=labels,
         disk=disk or f"disk of {name}",
-        version="0.2.0",
+        version=VERSION,
         level=LEVEL,
         joined_at=now,
         changed_at=now,
