@@ -9,7 +9,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from croncord.node.process.launcher import PROGRAM
 from tests.support.nodes.fleet import Fleet, FleetNode, free_ports, wait_for
+from tests.support.prerequisites import needs
 from tests.support.releases import release_at
 from tests.support.system.unix_users import (
     AS_JOB_USER,
@@ -48,6 +50,13 @@ mkdir -p runs/ended
 rm node.json address
 echo done
 """
+WAITS = """#!/bin/sh
+echo before
+until [ -e go ]; do sleep 0.1; done
+echo after
+echo kept >"$CRONCORD_FILES/a"
+echo ::output key=value
+"""
 
 
 class Host:
@@ -59,6 +68,7 @@ class Host:
         self.node = self.fleet["n1"]
         self.data_dir = self.node.data_dir
         self.inside = host_with_job_user(directory, self.data_dir)
+        self.old_release = release_at(7)
 
     def start(self, *, level=None, as_job_user=False, **variables):
         if self.node.is_alive:
@@ -67,7 +77,7 @@ class Host:
             self.data_dir.mkdir(mode=0o700)
             for path in (self.data_dir, self.fleet.token_file):
                 os.chown(path, JOB_UID, JOB_UID)
-        self.node.release = release_at(level) if level else None
+        self.node.release = self.old_release if level == 7 else None
         self.node.inside = [*self.inside, *(AS_JOB_USER if as_job_user else ())]
         self.node.start(environment=with_default_users() | variables)
         self.fleet.wait_ready()
@@ -83,8 +93,10 @@ class Host:
 
     def output(self, name):
         run = self.fleet.wait_run(self.node.post(f"/api/v1/jobs/{name}/run")["id"])
-        log = self.node.call("GET", f"/api/v1/runs/{run['id']}/log").body.decode()
-        return log.strip() if run["state"] == "succeeded" else run["error"]
+        return self.log(run["id"]).strip() if run["state"] == "succeeded" else run["error"]
+
+    def log(self, run_id):
+        return self.node.call("GET", f"/api/v1/runs/{run_id}/log").body.decode()
 
     def release_level(self):
         self.node.post("/api/v1/cluster/release-level")
@@ -217,6 +229,45 @@ def test_a_node_takes_its_files_from_its_former_user_once_no_rollback_is_possibl
     ended = host.fleet.wait_run(long)
     assert (ended["state"], ended["files"]["count"]) == ("succeeded", 1)
     assert [it.name for it in victim.iterdir()] == ["file"]
+
+
+@pytest.mark.full
+@needs("cc")
+def test_scripts_of_the_compiled_shim_keep_their_logs_and_results_while_the_files_are_taken(host):
+    """That shim execs the Python one for a kill or a leftover, which opens the run's files again."""
+    host.old_release = host.old_release.with_compiled_shim(host.fleet.directory / "release")
+    host.start(level=7, as_job_user=True)
+    endings = {
+        "exits": "exit 7",
+        "leaves": "sleep 600 >/dev/null 2>&1 &\nexit 7",
+        "killed": "trap 'echo trapped; exit 9' TERM; echo waiting; sleep 600 & wait",
+    }
+    runs = {}
+    for name, ending in endings.items():
+        host.save(name, WAITS + ending)
+        runs[name] = host.node.post(f"/api/v1/jobs/{name}/run")["id"]
+    wait_for(lambda: all(host.log(it) == "before\n" for it in runs.values()))
+    host.node.post("/api/v1/cluster/hold-level")
+    host.start()
+    host.release_level()
+    wait_for(lambda: has_taken_files(host.node))
+    host.fleet.wait_ready()
+    assert [Path(it.exe()).name for it in host.fleet.shims()] == [PROGRAM.name] * len(runs)
+
+    (host.data_dir / "job-home/go").touch()
+    wait_for(lambda: "waiting" in host.log(runs["killed"]))
+    host.node.post(f"/api/v1/runs/{runs['killed']}/kill")
+    ended = {name: host.fleet.wait_run(it) for name, it in runs.items()}
+    results = {name: (it["state"], it["exit_code"]) for name, it in ended.items()}
+    assert results == {"exits": ("failed", 7), "leaves": ("failed", 7), "killed": ("killed", 9)}
+    for name, run in ended.items():
+        rest = "waiting\ntrapped\n" if name == "killed" else ""
+        assert host.log(run["id"]) == f"before\nafter\n::output key=value\n{rest}"
+        assert (run["attempt"], run["files"]["count"], run["messages"]["outputs"]) == (
+            1,
+            1,
+            {"key": "value"},
+        )
 
 
 @pytest.mark.full

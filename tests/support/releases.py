@@ -1,16 +1,18 @@
 """Earlier releases of CronCord, runnable: their source comes from the repository's own history."""
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import tomllib
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
+from croncord.node.process.launcher import PROGRAM
 from tests import ROOT
 
 DATA = ROOT / "tests" / "data" / "releases"
@@ -26,6 +28,8 @@ class Release:
     version: str
     level: int
     """The newest level of the replicated state that it knows."""
+    built_in: Path | None = None
+    """A copy of its package that has the compiled shim."""
 
     @property
     def name(self) -> str:
@@ -39,10 +43,17 @@ class Release:
     @property
     def source(self) -> Path:
         """Its whole tree, taken out of the history the first time. Skips the test in a shallow clone."""
-        place = _UNPACKED / self.commit
+        place = self.built_in or _UNPACKED / self.commit
         if not place.exists():
             _unpack(self.commit, place)
         return place
+
+    def with_compiled_shim(self, directory: Path) -> "Release":
+        """Build it in `directory` as its packages are built. Its plain source uses the Python shim."""
+        shutil.copytree(self.source / "croncord", directory / "croncord")
+        program = directory / "croncord/node/compiled" / PROGRAM.name
+        subprocess.run(["cc", "-std=gnu11", "-o", program, *program.parent.glob("*.c")], check=True)
+        return replace(self, built_in=directory)
 
     def environment(self, base: Mapping[str, str] | None = None) -> dict[str, str]:
         """Variables with which Python finds this release in place of the present one.
