@@ -24,7 +24,9 @@ from croncord.upgrades.node_files import NodeFiles, find_former_user, give_cgrou
 log = logging.getLogger(__name__)
 
 TURN_SECONDS: Final = 15.0
-"""Between the restarts of two members. A restart takes a few seconds."""
+"""Between the return of one member and the restart of the next."""
+RETURN_SECONDS: Final = 120.0
+"""A member that is away for longer is not restarting, and no longer delays the others."""
 _POLL_SECONDS: Final = 1.0
 
 
@@ -131,7 +133,12 @@ async def wait_for_turn(name: str, replica: ReplicatedState, clock: Clock) -> bo
         await clock.sleep(_POLL_SECONDS)
     members = sorted(it.name for it in replica.state.nodes.values() if it.role != "worker")
     turn = members.index(name) if name in members else 0
-    await clock.sleep(_POLL_SECONDS + turn * TURN_SECONDS)
+    seconds_left = _POLL_SECONDS + turn * TURN_SECONDS
+    while seconds_left > 0:
+        await clock.sleep(_POLL_SECONDS)
+        # A restart can outlast a turn on a busy host, and a second one would cost the quorum.
+        if all(it.seconds > RETURN_SECONDS for it in replica.status().unreached.values()):
+            seconds_left -= _POLL_SECONDS
     return True
 
 
