@@ -68,6 +68,10 @@ PRESSURE_LOOK_SECONDS: Final = 1.0
 LOOK_SECONDS: Final = 5.0
 """How often the clock is checked while runs are waiting to become due."""
 
+SHORT_RUN_SECONDS: Final = 1.0
+"""A stopping node waits this long for a script that has just started. Until its result is
+committed, the job's next runs would wait for this node instead of starting on another."""
+
 _RETRY_SECONDS = 0.5
 _DRAIN_LOOK_SECONDS = 0.05
 
@@ -169,6 +173,7 @@ class Agent:
         """The attempts that this node tracks, until their results are committed."""
         self._launched: set[LogKey] = set()
         """Tracked attempts that were passed to the runner."""
+        self._short_runs_end_at = 0.0
         self._starting: set[LogKey] = set()
         """Tracked attempts that the runner is preparing ahead and has not started yet."""
         self._ending: set[LogKey] = set()
@@ -243,7 +248,7 @@ class Agent:
             self._wakeup.set()
 
     async def drain(self, *, timeout_seconds: float) -> None:
-        """Stop claiming; wait until claimed runs have started and pending results are committed.
+        """Stop claiming; wait until claimed runs have started and short ones are reported.
 
         Returns after the timeout in any case; the node handles the rest at its next start.
         """
@@ -252,7 +257,8 @@ class Agent:
         while self._clock.monotonic() < give_up_at:
             is_starting = self._claiming is not None or self._tasks.keys() - self._launched
             is_launching = self._starting or (self._local and self._local.is_starting)
-            if not is_starting and not is_launching and self._results.is_empty:
+            may_end_soon = self._tasks and self._clock.monotonic() < self._short_runs_end_at
+            if not (is_starting or is_launching or may_end_soon) and self._results.is_empty:
                 return
             await self._clock.sleep(_DRAIN_LOOK_SECONDS)
 
@@ -654,6 +660,7 @@ class Agent:
             await self._runner.launch(request)
         finally:
             self._starting.discard(request.key)
+        self._short_runs_end_at = self._clock.monotonic() + SHORT_RUN_SECONDS
         run = self._replica.state.open_runs.get(request.key.run_id)
         if run is None or run.attempt != request.key.attempt:  # it may have been marked as lost
             self._wakeup.set()

@@ -386,10 +386,20 @@ async def test_a_node_that_drains_lets_start_what_waits_for_its_instant(world):
     draining = asyncio.create_task(world.agent.drain(timeout_seconds=5))
     await world.pass_time()
     assert not draining.done()
-    await world.pass_time(0.5)
+    await world.pass_time(1.5)
     await draining
     await world.crash()
     assert world.machine.running() == [LogKey(run_id, 1)]
+
+
+async def test_a_node_that_drains_reports_a_short_run_that_it_has_claimed(world):
+    """Otherwise the job's next runs wait until this node is back."""
+    run_id = await world.trigger(Play(seconds=0.5), due_in=1)
+    await world.pass_time(0.75)
+    draining = asyncio.create_task(world.agent.drain(timeout_seconds=5))
+    while not draining.done():
+        await world.pass_time(0.05)
+    assert world.run(run_id).state is RunState.SUCCEEDED
 
 
 async def test_a_node_that_cannot_make_notes_claims_nothing(forgetful_world):
