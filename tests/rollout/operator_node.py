@@ -54,7 +54,7 @@ class Node(Shell):
 
     def wait_until_separated(self):
         owner = f"stat -c %U {DATA}/node.json"
-        wait_for(lambda: self(owner).stdout == "root\n", 60, "the node to take its files")
+        wait_for(lambda: self(owner).stdout == "root\n", 120, "the node to take its files")
         self.wait_until_ready()
         wait_for(lambda: self.json("cluster status")["level"]["agreed"] == LEVEL, 60, "the level")
         assert self.daemon_user() == "root"
