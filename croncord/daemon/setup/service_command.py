@@ -65,7 +65,9 @@ def service(args: argparse.Namespace) -> int:
     if not systemd_service.is_installed():
         raise ConfigError(
             "croncord.service is not installed on this host",
-            hint="Set up the node with `croncord cluster init` or `croncord join`. Both accept --run-as.",
+            hint="If you start the node yourself, add --allow-other-users or --job-user NAME to "
+            "`croncord serve`. To install the service, run `croncord cluster init` or "
+            "`croncord join`, which accept --run-as.",
         )
     if os.geteuid() != 0:
         raise ConfigError("only root can read the node's settings", hint="Run the command as root.")

@@ -224,3 +224,9 @@ def test_an_installed_unit_is_roots_even_for_the_node_of_another_user(host, monk
     systemd_service.SystemdService(host.config, host.data).install()
     assert "\nUser=root\n" in unit.read_text()
     assert "ExecStart=/bin/python -P -m croncord serve" in unit.read_text()
+
+
+def test_a_host_without_the_unit_is_given_the_option_of_serve(monkeypatch, capsys):
+    monkeypatch.setattr(systemd_service, "is_installed", lambda: False)
+    assert main(["service", "--run-as", "root"]) == 2
+    assert "add --allow-other-users" in capsys.readouterr().err
