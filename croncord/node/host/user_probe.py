@@ -20,6 +20,7 @@ INTERVAL_SECONDS: Final = 60.0
 PASSWD: Final = Path("/etc/passwd")
 NSSWITCH: Final = Path("/etc/nsswitch.conf")
 STATUS: Final = Path("/proc/self/status")
+UID_MAP: Final = Path("/proc/self/uid_map")
 _LOCAL_SOURCES: Final = frozenset({"files", "compat", "systemd", "altfiles", "extrausers"})
 _SYNTHESIZED: Final = ("root", "nobody")
 """nss-systemd resolves these users without listing them."""
@@ -103,8 +104,11 @@ def _has_only_local_users() -> bool:
 
 
 def may_switch_users() -> bool:
-    """Return False also for root in a container or unit that lacks the capabilities."""
+    """Return False also for root in a container or unit that lacks the capabilities or the IDs."""
     if os.geteuid() != 0:
+        return False
+    # Root is the only user of a rootless container without subordinate IDs, as with `unshare -r`.
+    if re.fullmatch(r"\s*0\s+\d+\s+1\s*", _text(UID_MAP)):
         return False
     found = re.search(r"^CapEff:\s*([0-9a-f]+)", _text(STATUS), re.MULTILINE)
     return found is None or int(found[1], 16) & _SETGID_AND_SETUID == _SETGID_AND_SETUID

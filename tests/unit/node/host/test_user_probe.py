@@ -19,7 +19,7 @@ def uids(monkeypatch, tmp_path):
     def entry(name):
         return SimpleNamespace(pw_name=name, pw_uid=uids[name])
 
-    for name in ("PASSWD", "NSSWITCH", "STATUS"):
+    for name in ("PASSWD", "NSSWITCH", "STATUS", "UID_MAP"):
         monkeypatch.setattr(user_probe, name, tmp_path / name)
     user_probe.NSSWITCH.write_text("passwd: compat [NOTFOUND=continue] systemd # ldap\n")
     accounts = SimpleNamespace(getpwnam=entry, getpwall=lambda: list(map(entry, uids)))
@@ -46,6 +46,19 @@ def test_root_without_capabilities_cannot_switch_users(uids):
     assert user_probe.may_switch_users()
     user_probe.STATUS.write_text("CapEff:\t0000000000000000\n")
     assert not user_probe.may_switch_users()
+
+
+@pytest.mark.parametrize(
+    ("ranges", "may_switch"),
+    [
+        ("         0       1000          1\n", False),
+        ("         0       1000          1\n         1     100000      65536\n", True),
+        ("         0          0 4294967295\n", True),
+    ],
+)
+def test_root_cannot_switch_users_in_a_namespace_that_has_no_others(uids, ranges, may_switch):
+    user_probe.UID_MAP.write_text(ranges)
+    assert user_probe.may_switch_users() == may_switch
 
 
 @pytest.mark.parametrize(
