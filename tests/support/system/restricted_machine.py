@@ -40,7 +40,9 @@ def restricted(*, refuse=None, hide=(), writable=None, tmpfs=None) -> list[str]:
     prefix = [sys.executable, "-S", __file__, json.dumps(wanted)]
     if not hide and not tmpfs and writable is None:
         return prefix
-    return ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else []), *prefix]
+    # Mapped to root, an ordinary user could not enter the home directory of its jobs.
+    own_user = ["--map-current-user", "--keep-caps"] if os.geteuid() else []
+    return ["unshare", "--mount", *own_user, *prefix]
 
 
 def _checked(result: int, what: str) -> None:
