@@ -434,6 +434,7 @@ def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int
         changed_in=before.changed_in | dict.fromkeys(changed, generation),
         secrets=tuple(sealed.values()),
         backfill=before.backfill or backfill_key(run.job_id, run.backfill),
+        is_from_operator=run.inherited.is_from_operator,  # an admin's rerun is no review
     )
 
 

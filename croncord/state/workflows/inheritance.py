@@ -38,9 +38,9 @@ def with_values_from(state: ClusterState, run: Run, by: str) -> Run:
     """Record that this user or token has chosen the run's variables and parameters."""
     inherited = run.inherited
     has_values = run.environment or run.secrets or run.given or inherited.values
-    if not has_values or not state.has(Rule.JOB_USERS):
+    if not has_values or not state.has(Rule.JOB_USERS) or is_privileged(state, by):
         return run
-    inherited = msgspec.structs.replace(inherited, is_from_operator=not is_privileged(state, by))
+    inherited = msgspec.structs.replace(inherited, is_from_operator=True)
     return msgspec.structs.replace(run, inherited=inherited)
 
 

@@ -288,6 +288,15 @@ async def test_a_node_without_a_report_learns_of_an_operators_code_from_the_run(
     assert needs_own_user(backend, backend.replica.state.run(run.id)) is expected
 
 
+async def test_an_admins_rerun_does_not_vouch_for_an_operators_code(backend, jobs):
+    await jobs.create(ADMIN, fields(user=""))
+    run = await jobs.run(OPERATOR, "grab", environment={"BASH_ENV": "x"})
+    await backend.launch(run.id)
+    await backend.finish(run.id, "failed")
+    rerun = await backend.services.reruns.rerun(ADMIN, run.id)
+    assert needs_own_user(backend, backend.replica.state.run(rerun.id))
+
+
 async def test_a_later_step_learns_of_an_operators_code_too(backend, jobs):
     parameters = [{"name": "PATH", "default": "/bin"}]
     await jobs.create(OPERATOR, fields(user="", parameters=parameters))
