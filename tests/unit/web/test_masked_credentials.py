@@ -140,6 +140,7 @@ async def test_no_page_shows_the_password_of_a_root_job_to_an_operator(backend, 
     page_client.client.session.cookie_jar.clear()
     await page_client.sign_in("operator")
     assert await leaks(page_client, parts) == {}
+    assert (await page_client.get("/jobs/dump/edit")).status == 403
 
 
 async def test_an_operator_cannot_take_over_a_root_job_that_has_had_a_password(backend):

@@ -28,6 +28,7 @@ from croncord.operations.runs import RunView
 from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import as_typed, zone_names
 from croncord.schedule.english import to_cron
+from croncord.service.auth.job_permissions import require_takeover
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import tags_for_visibility
 from croncord.service.jobs.check import field_errors
@@ -175,6 +176,8 @@ class JobEditor:
         caller = auth.caller(request)
         caller.require_some_job("edit")
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
+        state = self._frame.services.replica.state
+        require_takeover(state, caller, find_job(state, caller, job.id))  # no save would pass
         old = await self._definition(caller, job, request.query.get("version", ""))
         fields = (old or to_builtins(job)) | {
             "id": job.id,
